@@ -33,10 +33,7 @@ pub async fn claim(name: &str) -> Result<Claim, String> {
     let Some(uid) = answer["metadata"]["uid"].as_str() else {
         return Err(answer["message"].as_str().unwrap_or("the answer has no UID").into());
     };
-    let mut claim = Claim::default();
-    (claim.uid, claim.namespace) = (uid.into(), namespace);
-    claim.cluster = Digest::of(authority.as_bytes()).short();
-    Ok(claim)
+    Ok(Claim { uid: uid.into(), namespace, cluster: Digest::of(authority.as_bytes()).short() })
 }
 
 async fn get(url: &str, authority: &str, token: &str) -> Result<serde_json::Value, String> {

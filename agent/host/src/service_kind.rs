@@ -29,7 +29,5 @@ pub trait ServiceKind: Send + Sync {
     /// What to tell the operator about a check: the finding, and what to do unless no action is required.
     fn advice(&self, checked: &Checked) -> (String, Option<String>);
     /// The systemd unit to name in suggested commands.
-    fn unit(&self) -> Option<String> {
-        None
-    }
+    fn unit(&self) -> Option<String>;
 }

@@ -20,9 +20,4 @@ pub trait ChunkSource: Send {
     async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String>;
     /// Size and digest of the data so far.
     fn size_and_digest(&self) -> SizeAndDigest;
-    /// The size of all data, if it is known in advance.
-    #[deprecated = "no store reads it"]
-    fn announced_size(&self) -> Option<u64> {
-        None
-    }
 }

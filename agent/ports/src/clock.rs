@@ -13,7 +13,5 @@ pub trait Clock: Send + Sync {
     /// decision compares it with another machine's clock.
     fn unix(&self) -> u64;
     /// Seconds by which this machine's date is ahead of the stores' date; negative if it is behind.
-    fn ahead(&self) -> i64 {
-        0
-    }
+    fn ahead(&self) -> i64;
 }

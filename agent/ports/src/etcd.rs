@@ -68,22 +68,14 @@ pub trait Etcd: Send + Sync {
     /// Reads `Status`, then makes a linearizable read.
     async fn probe(&self, endpoint: &MemberEndpoint) -> ProbeResult;
     /// Asks a member who it is. That needs neither a login nor a quorum.
-    async fn header(&self, _endpoint: &MemberEndpoint) -> Option<MemberHeader> {
-        None
-    }
+    async fn header(&self, endpoint: &MemberEndpoint) -> Option<MemberHeader>;
     /// Why an etcd that is restored from this file would refuse this client, if so.
-    async fn refusal_after_restore(&self, _snapshot: &Path) -> Result<Option<String>, EtcdError> {
-        Ok(None)
-    }
+    async fn refusal_after_restore(&self, snapshot: &Path) -> Result<Option<String>, EtcdError>;
     /// The name, peer URL and first client URL of each member, as this one knows them. It needs no quorum. A member
     /// that never started has its id as its name, and an empty client URL.
-    async fn addresses(&self, _endpoint: &MemberEndpoint) -> Result<Vec<[String; 3]>, EtcdError> {
-        Ok(Vec::new())
-    }
+    async fn addresses(&self, endpoint: &MemberEndpoint) -> Result<Vec<[String; 3]>, EtcdError>;
     /// Connects to a member to read and write keys.
-    async fn keys(&self, _endpoint: &MemberEndpoint) -> Result<Box<dyn LiveKeys>, EtcdError> {
-        Err(EtcdError("this client does not read keys".into()))
-    }
+    async fn keys(&self, endpoint: &MemberEndpoint) -> Result<Box<dyn LiveKeys>, EtcdError>;
     /// HashKV and the number of keys at a revision. etcd reads its whole database for this.
     async fn check(
         &self,
@@ -115,22 +107,14 @@ pub trait Etcd: Send + Sync {
     /// Promotes a learner to a voter.
     async fn promote(&self, endpoint: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError>;
     /// Commits a raft entry that changes nothing.
-    async fn commit_empty_entry(&self, _endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
-        Err(EtcdError("this client does not commit entries".into()))
-    }
+    async fn commit_empty_entry(&self, endpoint: &MemberEndpoint) -> Result<(), EtcdError>;
     /// If a member has refused a login because it is a learner, gets its token from a voter. Returns whether it did.
-    async fn log_in_for_learner(&self, _learner: &MemberEndpoint, _voter: &MemberEndpoint) -> bool {
-        false
-    }
+    async fn log_in_for_learner(&self, learner: &MemberEndpoint, voter: &MemberEndpoint) -> bool;
     /// Commits a membership change that gives this member the peer URLs that it has.
-    async fn repeat_own_urls(&self, _endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
-        Err(EtcdError("this client does not update members".into()))
-    }
+    async fn repeat_own_urls(&self, endpoint: &MemberEndpoint) -> Result<(), EtcdError>;
     /// Unless etcd requires a login already, gives this client's user its password and the role `root`, and turns
     /// authentication on.
-    async fn require_login(&self, _endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
-        Err(EtcdError("this client does not change users".into()))
-    }
+    async fn require_login(&self, endpoint: &MemberEndpoint) -> Result<(), EtcdError>;
     /// Removes a member, after trying to take the leadership from it. Succeeds if there is no such member.
     async fn remove(&self, endpoint: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError>;
     /// Disarms this alarm and no other. Succeeds if it is not raised.

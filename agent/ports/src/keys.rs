@@ -129,11 +129,7 @@ pub trait LiveKeys: KeyHistory {
     async fn write(&self, writes: &[KeyWrite]) -> Result<bool, KeysError>;
     /// Why etcd does not permit this user to write these keys, at most [`WRITES_MAX`]; `None` if it does.
     /// No key is changed.
-    async fn write_refusal(&self, _keys: &[&[u8]]) -> Result<Option<String>, KeysError> {
-        Ok(None)
-    }
-    /// The id of the cluster, from a linearizable read of these keys. It needs no other permission. `None`: not supported.
-    async fn cluster_id(&self, _keys: &KeySelection) -> Result<Option<ClusterId>, KeysError> {
-        Ok(None)
-    }
+    async fn write_refusal(&self, keys: &[&[u8]]) -> Result<Option<String>, KeysError>;
+    /// The id of the cluster, from a linearizable read of these keys. It needs no other permission.
+    async fn cluster_id(&self, keys: &KeySelection) -> Result<ClusterId, KeysError>;
 }

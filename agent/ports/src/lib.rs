@@ -4,6 +4,8 @@
 //! `agent-runtime` uses only these traits. `agent-host` and `agent-aws` implement them. For each port there is one
 //! set of tests that runs against every implementation (`agent/host/tests`, `simulations/stores/tests`).
 //!
+//! A method has a default only if that does the whole job by other methods, or leaves out an optimization.
+//!
 //! The last four modules are the helpers that these crates share.
 
 pub mod clock;

@@ -39,9 +39,7 @@ pub trait Machine: Send + Sync {
     /// The database of a stopped member; `None` if there is none or it can't be read.
     async fn database(&self) -> Option<MemberDatabase>;
     /// Describes damage in a stopped member's log that no power cut can have caused.
-    async fn log_damage(&self) -> Option<String> {
-        None
-    }
+    async fn log_damage(&self) -> Option<String>;
     /// [`Self::data`] with the last index and the database, for a member that is stopped.
     async fn stopped_data(&self) -> MemberData {
         // The database first: if etcd is started meanwhile, the log must not seem to end before it.
@@ -51,9 +49,7 @@ pub trait Machine: Send + Sync {
     }
     /// What the member's files show about their history; `None` if there is no readable log. `term`: the raft term of
     /// the running member. `--force-new-cluster` raises the term, so the log needs only one scan per term.
-    async fn provenance(&self, _term: Option<u64>) -> Option<Provenance> {
-        None
-    }
+    async fn provenance(&self, term: Option<u64>) -> Option<Provenance>;
     /// The agent's durable state. It is kept on the root disk and on the data volume; if they differ, the
     /// higher value of each marker counts.
     async fn memory(&self) -> Result<PersistentState, MachineError>;
@@ -68,21 +64,13 @@ pub trait Machine: Send + Sync {
     /// Records this machine's cluster and seat.
     async fn remember_seat(&self, uid: &str, seat_id: SeatId) -> Result<(), MachineError>;
     /// Whether starts are held back. They are if that can't be determined.
-    async fn read_hold(&self) -> Hold {
-        Hold::NotKept
-    }
+    async fn read_hold(&self) -> Hold;
     /// Holds starts back for this reason, or with `None` ends that.
-    async fn hold(&self, _why: Option<&str>) -> Result<(), MachineError> {
-        Ok(())
-    }
+    async fn hold(&self, why: Option<&str>) -> Result<(), MachineError>;
     /// The process in the marker of a sign-off. One that can't be read counts, and names no process.
-    async fn read_sign_off(&self) -> Option<Nonce> {
-        None
-    }
+    async fn read_sign_off(&self) -> Option<Nonce>;
     /// Writes that marker, or with `None` removes it.
-    async fn mark_sign_off(&self, _process: Option<&Nonce>) -> Result<(), MachineError> {
-        Err(MachineError::Failed("this machine can't sign off".into()))
-    }
+    async fn mark_sign_off(&self, process: Option<&Nonce>) -> Result<(), MachineError>;
     /// Records the high-water mark of cluster `uid`'s lock table, before the agent acts on that state. Does nothing if
     /// this machine belongs to another cluster.
     async fn remember_table(&self, uid: &str, state: TableState) -> Result<(), MachineError>;
@@ -117,7 +105,6 @@ impl From<MachineError> for Failure {
 
 /// A PersistentVolumeClaim.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Claim {
     /// No other claim has ever had it.
     pub uid: String,

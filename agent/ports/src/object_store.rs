@@ -183,15 +183,6 @@ pub trait ObjectStore: Send + Sync {
         *like = None;
         Ok(moved)
     }
-    /// The same as [`Self::upload`].
-    #[deprecated = "use `upload`"]
-    async fn upload_in_one_request(
-        &self,
-        key: &str,
-        chunks: &mut dyn ChunkSource,
-    ) -> Result<SizeAndDigest, StoreError> {
-        self.upload(key, chunks).await
-    }
     /// Writes data of any size on the condition that the ETag at `key` is `expected`, or that there is no object if
     /// `expected` is `None`. After a lost answer it may return `Conflict` although it wrote the object, so the caller
     /// must read the object again. This default implementation holds all data in memory.

@@ -41,13 +41,9 @@ pub trait BucketChecks: Send + Sync {
     /// The region that is configured, if any.
     fn region(&self) -> Option<String>;
     /// How the store is reached, for an operator.
-    fn access(&self) -> String {
-        format!("region {}", self.region().unwrap_or_default())
-    }
+    fn access(&self) -> String;
     /// Whether the credentials in the settings show that they have expired.
-    fn has_expired(&self) -> bool {
-        false
-    }
+    fn has_expired(&self) -> bool;
     /// Whether the bucket keeps older versions of overwritten objects. The object at `key` is used to find
     /// out.
     async fn keeps_versions(&self, key: &str) -> Result<bool, StoreError>;
@@ -59,7 +55,5 @@ pub trait BucketChecks: Send + Sync {
     /// The lifecycle rules that delete or archive objects in `folder`.
     async fn lifecycle(&self, folder: &str) -> Result<Vec<ExpiryRule>, StoreError>;
     /// After how many days lifecycle rules delete the old versions of all keys that begin with `prefix`; `None`: never.
-    async fn version_expiry(&self, _prefix: &str) -> Result<Option<u32>, StoreError> {
-        Err(StoreError::Unsupported("the lifecycle rules can't be read".into()))
-    }
+    async fn version_expiry(&self, prefix: &str) -> Result<Option<u32>, StoreError>;
 }

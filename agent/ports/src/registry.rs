@@ -47,7 +47,5 @@ pub trait Registry: Send + Sync {
     /// Creates the table with on-demand billing and waits until it is active. Succeeds if it exists.
     async fn create_table(&self) -> Result<(), StoreError>;
     /// The other regions in which the table accepts writes.
-    async fn replicas(&self) -> Result<Vec<String>, StoreError> {
-        Ok(Vec::new())
-    }
+    async fn replicas(&self) -> Result<Vec<String>, StoreError>;
 }

@@ -6,7 +6,6 @@ use std::path::Path;
 
 /// How a snapshot is tested. The default is a regular test.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct TestMode {
     /// It is not restored.
     pub only_verifies: bool,

@@ -32,56 +32,32 @@ pub trait Service: Send + Sync {
     /// Whether etcd runs.
     async fn state(&self) -> Process;
     /// Why [`Self::state`] is unknown, if it still is.
-    async fn doubt(&self) -> Option<String> {
-        None
-    }
+    async fn doubt(&self) -> Option<String>;
     /// The storage quota in bytes of the running etcd, as its arguments set it. [`u64::MAX`] means none,
     /// `None` unknown.
-    async fn quota(&self) -> Option<u64> {
-        None
-    }
+    async fn quota(&self) -> Option<u64>;
     /// The storage quota in bytes that this node's settings give the next etcd. [`u64::MAX`] means none, `None` that no
     /// such setting was found.
-    async fn configured_quota(&self) -> Option<u64> {
-        None
-    }
+    async fn configured_quota(&self) -> Option<u64>;
     /// A setting of this node with which no restored or new member could start, and how to change it.
-    async fn conflict(&self) -> Option<String> {
-        None
-    }
+    async fn conflict(&self) -> Option<String>;
     /// Why etcd could start without passing the gate; for setups in which the agent keeps running despite that.
-    fn missing_gate(&self) -> Option<String> {
-        None
-    }
+    fn missing_gate(&self) -> Option<String>;
     /// A warning if something on this node, such as its certificate authority, may not match an older backup.
-    fn rollback_warning(&self) -> Option<String> {
-        None
-    }
+    fn rollback_warning(&self) -> Option<String>;
     /// Another data directory in which [`Self::state`] has found an etcd with this member's peer address, for as long as
     /// that directory holds a member.
-    fn other_data_dir(&self) -> Option<OtherDataDir> {
-        None
-    }
+    fn other_data_dir(&self) -> Option<OtherDataDir>;
     /// The host names and addresses in etcd's peer certificate, if it has one that can be read.
-    fn peer_names(&self) -> Option<Vec<String>> {
-        None
-    }
+    fn peer_names(&self) -> Option<Vec<String>>;
     /// The versions of the etcd that the next start runs, and of etcdutl.
-    async fn versions(&self) -> InstalledVersions {
-        InstalledVersions::default()
-    }
+    async fn versions(&self) -> InstalledVersions;
     /// The error with which etcd's last run ended, according to its log.
-    async fn last_error(&self) -> Option<String> {
-        None
-    }
+    async fn last_error(&self) -> Option<String>;
     /// How etcd's last run ended, such as `signal: 9 (SIGKILL)`, if its supervisor knows.
-    async fn last_exit(&self) -> Option<String> {
-        None
-    }
+    async fn last_exit(&self) -> Option<String>;
     /// Whether the container of etcd's gate has ended. The kubelet then stops the agent because their pod ends.
-    fn has_container_ended(&self) -> bool {
-        false
-    }
+    fn has_container_ended(&self) -> bool;
     /// Starts etcd, and returns once the process exists. In quarantine it also waits until etcd's sockets
     /// show that clients can't reach it. Fails if etcd already runs.
     async fn start(&self, start: &StartEtcd) -> Result<(), ServiceError>;

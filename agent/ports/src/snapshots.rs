@@ -177,10 +177,8 @@ pub trait Snapshots: Send + Sync {
     async fn salvage_replaced(
         &self,
         cluster_id: ClusterId,
-        _file: &Path,
-    ) -> Result<SalvagedData, SnapshotError> {
-        Err(SnapshotError::Bad(format!("this node has no member of etcd cluster {cluster_id}")))
-    }
+        file: &Path,
+    ) -> Result<SalvagedData, SnapshotError>;
     /// Makes a snapshot from the database of a member without a log and writes it to `file`, below
     /// [`Snapshots::scratch`]. It contains the log up to entry `last`.
     async fn salvage_database(&self, file: &Path, last: u64) -> Result<(), SnapshotError>;
@@ -196,22 +194,16 @@ pub trait Snapshots: Send + Sync {
         expected: &RecordedContent,
     ) -> Result<RehearsalResult, SnapshotError>;
     /// Opens a file to read its keys. No tool of etcd is needed.
-    async fn keys(&self, _file: &VerifiedFile) -> Result<Box<dyn KeyHistory>, SnapshotError> {
-        Err(SnapshotError::Failed("these tools do not read keys".into()))
-    }
+    async fn keys(&self, file: &VerifiedFile) -> Result<Box<dyn KeyHistory>, SnapshotError>;
     /// Changes `file`, below [`Snapshots::scratch`], into a snapshot of its keys at an earlier revision. Keys whose
     /// lease is no longer in the file would never expire, so they are left out. Returns the number of such keys.
-    async fn rewind(&self, _file: &Path, _revision: u64) -> Result<u64, SnapshotError> {
-        Err(SnapshotError::Failed("these tools do not rewind snapshots".into()))
-    }
+    async fn rewind(&self, file: &Path, revision: u64) -> Result<u64, SnapshotError>;
     /// Reads a file in chunks.
     async fn read_chunks(&self, file: &Path) -> Result<Box<dyn ChunkSource>, SnapshotError>;
     /// Free bytes where temporary files are written; `None` if unknown.
     fn free_space(&self) -> Option<u64>;
     /// Bytes of memory that a new process can get without swapping; `None` if unknown.
-    fn free_memory(&self) -> Option<u64> {
-        None
-    }
+    fn free_memory(&self) -> Option<u64>;
     /// The size of that file system in bytes; `None` if unknown.
     fn volume_size(&self) -> Option<u64>;
     /// A directory for temporary files on the file system of the data directory.

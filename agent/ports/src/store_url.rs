@@ -7,7 +7,6 @@ const IN_AZURE: &str = "@azure";
 
 /// The kinds of stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Scheme {
     /// S3, or a store with its API.
     S3,
@@ -27,7 +26,6 @@ impl Scheme {
 
 /// `s3://BUCKET/PATH` or `az://CONTAINER/PATH`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoreUrl {
     /// The kind of store.
     pub scheme: Scheme,
@@ -52,7 +50,7 @@ impl StoreUrl {
         scheme.is_some_and(|(scheme, _)| scheme != "s3" && !scheme.contains('/'))
     }
 
-    /// The bucket with its scheme in one word, for released types and stored keys that have no place for a scheme.
+    /// The bucket with its scheme in one word, for settings and stored keys, which have no place for a scheme.
     pub fn qualified_bucket(&self) -> String {
         match self.scheme {
             Scheme::S3 => self.bucket.clone(),

@@ -8,13 +8,15 @@ use agent::{
     adapters::etcd::client::EtcdClient,
     ports::etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream},
 };
+use agent_ports::keys::LiveKeys;
 use async_trait::async_trait;
 use protocol::{
     cluster::MemberId,
-    observation::{Alarm, ContentCheck, ProbeResult},
+    observation::{Alarm, ContentCheck, ProbeResult, probes::MemberHeader},
     turn::ListedMember,
 };
 use std::{
+    path::Path,
     sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
@@ -110,5 +112,37 @@ impl Etcd for TimedEtcd {
 
     async fn defragment(&self, endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
         self.inner.defragment(endpoint).await
+    }
+
+    async fn header(&self, endpoint: &MemberEndpoint) -> Option<MemberHeader> {
+        self.inner.header(endpoint).await
+    }
+
+    async fn refusal_after_restore(&self, snapshot: &Path) -> Result<Option<String>, EtcdError> {
+        self.inner.refusal_after_restore(snapshot).await
+    }
+
+    async fn addresses(&self, endpoint: &MemberEndpoint) -> Result<Vec<[String; 3]>, EtcdError> {
+        self.inner.addresses(endpoint).await
+    }
+
+    async fn keys(&self, endpoint: &MemberEndpoint) -> Result<Box<dyn LiveKeys>, EtcdError> {
+        self.inner.keys(endpoint).await
+    }
+
+    async fn commit_empty_entry(&self, endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
+        self.inner.commit_empty_entry(endpoint).await
+    }
+
+    async fn log_in_for_learner(&self, learner: &MemberEndpoint, voter: &MemberEndpoint) -> bool {
+        self.inner.log_in_for_learner(learner, voter).await
+    }
+
+    async fn repeat_own_urls(&self, endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
+        self.inner.repeat_own_urls(endpoint).await
+    }
+
+    async fn require_login(&self, endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
+        self.inner.require_login(endpoint).await
     }
 }

@@ -207,6 +207,10 @@ impl BucketChecks for AzureStore {
     async fn lifecycle(&self, _: &str) -> Result<Vec<ExpiryRule>, StoreError> {
         Err(StoreError::Unsupported("only Azure's management API shows the lifecycle rules".into()))
     }
+
+    async fn version_expiry(&self, _: &str) -> Result<Option<u32>, StoreError> {
+        Err(StoreError::Unsupported("the lifecycle rules can't be read".into()))
+    }
 }
 
 fn condition(over: Option<&str>) -> WriteCondition<'_> {

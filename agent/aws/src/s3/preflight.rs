@@ -27,6 +27,15 @@ impl BucketChecks for S3Store {
         self.target("").client.config().region().map(ToString::to_string)
     }
 
+    fn access(&self) -> String {
+        format!("region {}", self.region().unwrap_or_default())
+    }
+
+    /// AWS's keys do not show their expiry.
+    fn has_expired(&self) -> bool {
+        false
+    }
+
     async fn keeps_versions(&self, key: &str) -> Result<bool, StoreError> {
         let target = self.target(key);
         let answer = target.client.head_object().bucket(target.bucket).key(key).send().await;

@@ -91,6 +91,10 @@ impl Clock for StandingClock {
     fn unix(&self) -> u64 {
         RETENTION_START
     }
+
+    fn ahead(&self) -> i64 {
+        0
+    }
 }
 
 /// The bucket's snapshots, read without the network.

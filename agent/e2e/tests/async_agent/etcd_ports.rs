@@ -8,17 +8,25 @@ use agent::ports::{
     etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream, StreamFacts},
     service::{Service, ServiceError},
 };
+use agent_ports::keys::LiveKeys;
 use async_trait::async_trait;
 use protocol::{
     cluster::MemberId,
-    observation::{Alarm, ContentCheck, ProbeResult, Process},
+    divergence::OtherDataDir,
+    observation::{Alarm, ContentCheck, ProbeResult, Process, probes::MemberHeader},
     turn::{ListedMember, StartEtcd},
+    version::InstalledVersions,
 };
 use sim_model::world::{etcd::Peer, instant_raft};
+use std::path::Path;
 
 /// How many milliseconds before its stop an agent must have seen a quorum for [S20](super::invariants) to
 /// apply. It needs time to refuse.
 const REACTION_TIME: u128 = 100;
+
+fn not_simulated() -> EtcdError {
+    EtcdError("this request is not simulated".to_owned())
+}
 
 fn no_answer() -> EtcdError {
     EtcdError("etcd does not answer".to_owned())
@@ -188,6 +196,34 @@ impl Etcd for Host {
     async fn defragment(&self, _: &MemberEndpoint) -> Result<(), EtcdError> {
         Err(EtcdError("no agent defragments by itself".to_owned()))
     }
+
+    async fn header(&self, _: &MemberEndpoint) -> Option<MemberHeader> {
+        None
+    }
+
+    async fn refusal_after_restore(&self, _: &Path) -> Result<Option<String>, EtcdError> {
+        Ok(None)
+    }
+
+    async fn addresses(&self, _: &MemberEndpoint) -> Result<Vec<[String; 3]>, EtcdError> {
+        Err(not_simulated())
+    }
+
+    async fn keys(&self, _: &MemberEndpoint) -> Result<Box<dyn LiveKeys>, EtcdError> {
+        Err(not_simulated())
+    }
+
+    async fn log_in_for_learner(&self, _: &MemberEndpoint, _: &MemberEndpoint) -> bool {
+        false
+    }
+
+    async fn repeat_own_urls(&self, _: &MemberEndpoint) -> Result<(), EtcdError> {
+        Err(not_simulated())
+    }
+
+    async fn require_login(&self, _: &MemberEndpoint) -> Result<(), EtcdError> {
+        Err(not_simulated())
+    }
 }
 
 #[async_trait]
@@ -242,5 +278,53 @@ impl Service for Host {
         }
         pause(20).await;
         Ok(())
+    }
+
+    async fn doubt(&self) -> Option<String> {
+        None
+    }
+
+    async fn quota(&self) -> Option<u64> {
+        None
+    }
+
+    async fn configured_quota(&self) -> Option<u64> {
+        None
+    }
+
+    async fn conflict(&self) -> Option<String> {
+        None
+    }
+
+    fn missing_gate(&self) -> Option<String> {
+        None
+    }
+
+    fn rollback_warning(&self) -> Option<String> {
+        None
+    }
+
+    fn other_data_dir(&self) -> Option<OtherDataDir> {
+        None
+    }
+
+    fn peer_names(&self) -> Option<Vec<String>> {
+        None
+    }
+
+    async fn versions(&self) -> InstalledVersions {
+        InstalledVersions::default()
+    }
+
+    async fn last_error(&self) -> Option<String> {
+        None
+    }
+
+    async fn last_exit(&self) -> Option<String> {
+        None
+    }
+
+    fn has_container_ended(&self) -> bool {
+        false
     }
 }

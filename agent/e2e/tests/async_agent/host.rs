@@ -22,9 +22,10 @@ use agent::{
         },
     },
 };
+use agent_ports::keys::KeyHistory;
 use async_trait::async_trait;
 use protocol::{
-    cluster::{Digest, Instance, Nonce, Seat, SeatId},
+    cluster::{ClusterId, Digest, Instance, Nonce, Seat, SeatId},
     coordinator::Policy,
     limits::Timers,
     lock::LockKind,
@@ -33,6 +34,7 @@ use protocol::{
         PersistentState, TableState,
     },
     plan::Plan,
+    provenance::{Hold, Provenance},
     time::Moment,
     turn::MachineEffect,
 };
@@ -44,6 +46,8 @@ use std::{
     time::Duration,
 };
 use tokio::sync::{mpsc, oneshot};
+
+const NOT_SIMULATED: &str = "this call is not simulated";
 
 /// All ports of the agent on machine `at`, except those to the stores.
 #[derive(Clone)]
@@ -190,6 +194,10 @@ impl Clock for Host {
 
     fn unix(&self) -> u64 {
         1_790_000_000 + u64::try_from(self.millis() / 1000).unwrap_or(0)
+    }
+
+    fn ahead(&self) -> i64 {
+        0
     }
 }
 
@@ -363,6 +371,30 @@ impl Machine for Host {
             .map(MemberState::summary)
             .ok_or_else(|| MachineError::Failed("there is no log".to_owned()))
     }
+
+    async fn log_damage(&self) -> Option<String> {
+        None
+    }
+
+    async fn provenance(&self, _: Option<u64>) -> Option<Provenance> {
+        None
+    }
+
+    async fn read_hold(&self) -> Hold {
+        Hold::NotKept
+    }
+
+    async fn hold(&self, _: Option<&str>) -> Result<(), MachineError> {
+        Err(MachineError::Failed(NOT_SIMULATED.into()))
+    }
+
+    async fn read_sign_off(&self) -> Option<Nonce> {
+        None
+    }
+
+    async fn mark_sign_off(&self, _: Option<&Nonce>) -> Result<(), MachineError> {
+        Err(MachineError::Failed(NOT_SIMULATED.into()))
+    }
 }
 
 #[async_trait]
@@ -471,5 +503,25 @@ impl Snapshots for Host {
 
     async fn clear_scratch(&self) -> Result<(), SnapshotError> {
         Ok(())
+    }
+
+    async fn salvage_replaced(
+        &self,
+        _: ClusterId,
+        _: &Path,
+    ) -> Result<SalvagedData, SnapshotError> {
+        Err(SnapshotError::Failed(NOT_SIMULATED.into()))
+    }
+
+    async fn keys(&self, _: &VerifiedFile) -> Result<Box<dyn KeyHistory>, SnapshotError> {
+        Err(SnapshotError::Failed(NOT_SIMULATED.into()))
+    }
+
+    async fn rewind(&self, _: &Path, _: u64) -> Result<u64, SnapshotError> {
+        Err(SnapshotError::Failed(NOT_SIMULATED.into()))
+    }
+
+    fn free_memory(&self) -> Option<u64> {
+        None
     }
 }

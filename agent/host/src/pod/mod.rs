@@ -101,6 +101,10 @@ impl ServiceKind for StaticPod {
         }
         (format!("none: the kubelet starts etcd from {}", self.manifest.display()), None)
     }
+
+    fn unit(&self) -> Option<String> {
+        None
+    }
 }
 
 /// etcd as a static pod.
@@ -218,6 +222,10 @@ impl Service for Pod {
 
     async fn stop(&self) -> Result<(), ServiceError> {
         gated::stop(&self.0).await
+    }
+
+    fn has_container_ended(&self) -> bool {
+        false
     }
 }
 

@@ -24,7 +24,8 @@ use agent_ports::{
 };
 use async_trait::async_trait;
 use protocol::{
-    cluster::Instance, observation::Process, turn::StartEtcd, version::InstalledVersions,
+    cluster::Instance, divergence::OtherDataDir, observation::Process, turn::StartEtcd,
+    version::InstalledVersions,
 };
 use std::{
     fs, io,
@@ -150,6 +151,10 @@ impl ServiceKind for Sidecar {
     fn advice(&self, _: &Checked) -> (String, Option<String>) {
         ("none: the gate in this pod starts etcd".into(), None)
     }
+
+    fn unit(&self) -> Option<String> {
+        None
+    }
 }
 
 /// etcd's container.
@@ -234,6 +239,18 @@ impl Service for Container {
 
     async fn stop(&self) -> Result<(), ServiceError> {
         gated::stop(&self.0).await
+    }
+
+    fn missing_gate(&self) -> Option<String> {
+        None
+    }
+
+    fn rollback_warning(&self) -> Option<String> {
+        None
+    }
+
+    fn other_data_dir(&self) -> Option<OtherDataDir> {
+        None
     }
 }
 

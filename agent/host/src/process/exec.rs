@@ -81,6 +81,10 @@ impl ServiceKind for ExecKind {
         let says = "none: the agent starts etcd itself; to have systemd start it, set REQUORUM_SERVICE=systemd";
         (says.to_owned(), None)
     }
+
+    fn unit(&self) -> Option<String> {
+        None
+    }
 }
 
 /// etcd, supervised by the agent.
@@ -223,6 +227,18 @@ impl Service for Exec {
                 Err(member_process::not_stopped(&observed))
             }
         }
+    }
+
+    fn missing_gate(&self) -> Option<String> {
+        None
+    }
+
+    fn rollback_warning(&self) -> Option<String> {
+        None
+    }
+
+    fn has_container_ended(&self) -> bool {
+        false
     }
 }
 

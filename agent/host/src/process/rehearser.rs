@@ -92,8 +92,7 @@ mod tests {
         let command = RehearseCommand::new(Vec::new()).of_program(&dir.path().join("run"));
         // Only root could raise the priority.
         for (is_urgent, nice) in [(false, 19), (true, 5)].into_iter().filter(|it| it.1 > own) {
-            let mut mode = TestMode::default();
-            mode.is_urgent = is_urgent;
+            let mode = TestMode { only_verifies: false, is_urgent };
             assert_eq!(command.test("key", mode, dir.path()).await, Ok(format!("{nice}\n").into()));
         }
     }

@@ -466,6 +466,18 @@ impl Service for Systemd {
         }
         ended
     }
+
+    fn missing_gate(&self) -> Option<String> {
+        None
+    }
+
+    fn rollback_warning(&self) -> Option<String> {
+        None
+    }
+
+    fn has_container_ended(&self) -> bool {
+        false
+    }
 }
 
 impl Inner {

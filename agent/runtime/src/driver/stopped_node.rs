@@ -144,6 +144,10 @@ mod tests {
         async fn create_table(&self) -> Result<(), StoreError> {
             Ok(())
         }
+
+        async fn replicas(&self) -> Result<Vec<String>, StoreError> {
+            Ok(Vec::new())
+        }
     }
 
     fn ran() -> MemberHost {

@@ -83,25 +83,17 @@ impl KeyConnection {
         let keys = context.etcd.keys(&member.endpoint()).await;
         let keys = keys.map_err(|why| unreadable_keys(member, why))?.into();
         let opened = Self { keys, member: member.clone(), cluster_id: known };
-        Ok(Self { cluster_id: Some(opened.check(context, selection).await?), ..opened })
+        Ok(Self { cluster_id: Some(opened.check(selection).await?), ..opened })
     }
 
     /// Returns the id of the cluster that answers, and fails if it has changed. A client reconnects silently, for example
     /// after a restore.
     pub(in crate::cli) async fn check(
         &self,
-        context: &Context<'_>,
         selection: &KeySelection,
     ) -> Result<ClusterId, Problem> {
         let Self { member, keys, .. } = self;
-        let found =
-            match keys.cluster_id(selection).await.map_err(|why| unreadable_keys(member, why))? {
-                Some(found) => found,
-                None => {
-                    expect_status(context.etcd.probe(&member.endpoint()).await, &member.client_url)?
-                        .cluster_id
-                }
-            };
+        let found = keys.cluster_id(selection).await.map_err(|why| unreadable_keys(member, why))?;
         if probes::belongs(self.cluster_id, found) {
             return Ok(found);
         }

@@ -149,7 +149,7 @@ async fn act(context: &Context<'_>, verb: KeysVerb) -> Result<(), Problem> {
         KeysVerb::Ls(flags) => render::keys(&sources.list(&point, flags.values).await?, output),
         KeysVerb::Diff(flags) => render::keys(&sources.diff(&point, flags.values).await?, output),
         KeysVerb::Restore { flags, .. } => {
-            let check_again = async { connection?.check(context, &keys).await.map(drop) };
+            let check_again = async { connection?.check(&keys).await.map(drop) };
             restore::run(context, &sources, &point, &flags, check_again).await?;
         }
     }

@@ -184,7 +184,7 @@ pub(super) async fn undelete(context: &Context<'_>, flags: &UndeleteFlags) -> Re
     if !flags.yes {
         confirm("write these objects?", "nothing was written", output).await?;
     }
-    connection?.check(context, &storage.keys()).await?;
+    connection?.check(&storage.keys()).await?;
     let (done, failure) = plan.execute(&sources, &storage, operator_name(), &because).await?;
     render::undeleted(&done, &planned, output);
     failure.map_or(Ok(()), Err)

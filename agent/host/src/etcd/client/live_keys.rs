@@ -194,9 +194,12 @@ impl KeyHistory for MemberKeys {
 
 #[async_trait]
 impl LiveKeys for MemberKeys {
-    async fn cluster_id(&self, keys: &KeySelection) -> Result<Option<ClusterId>, KeysError> {
+    async fn cluster_id(&self, keys: &KeySelection) -> Result<ClusterId, KeysError> {
         let answer = self.get(&range(keys).0, GetOptions::new().with_count_only()).await?;
-        Ok(answer.header().map(|it| ClusterId(it.cluster_id())))
+        let header = answer
+            .header()
+            .ok_or_else(|| KeysError::Failed("etcd's answer has no header".into()))?;
+        Ok(ClusterId(header.cluster_id()))
     }
 
     /// etcd checks the permissions for both branches of a transaction, and never runs the second one if there is no

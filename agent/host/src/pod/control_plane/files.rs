@@ -44,7 +44,6 @@ const BYTES_MAX: usize = 4 << 20;
 
 /// What was found on this node.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct ControlPlaneFiles {
     /// By their paths on the host.
     pub files: BTreeMap<PathBuf, Vec<u8>>,

@@ -5,7 +5,7 @@ use super::{
     bucket::{Bucket, NoTable},
     common::{
         Cluster, Member,
-        dirs::{Dirs, plan},
+        dirs::{Dirs, exec_config, plan},
         wait_until,
     },
 };
@@ -13,49 +13,26 @@ use age::{secrecy::ExposeSecret as _, x25519::Identity};
 use agent_host::{
     disk::{Disk, swap::Swap},
     etcd::client::EtcdClient,
+    process::{exec::Exec, exec_config::ExecConfig},
 };
-use agent_ports::{
-    clock::Clock,
-    service::{Service, ServiceError},
-    snapshots::Snapshots as _,
-};
+use agent_ports::{clock::Clock, snapshots::Snapshots as _};
 use agent_runtime::driver::{
     NodeConfig, Ports, effect_runner::EffectRunner, lock::Locks, snapshot::keys::SnapshotKeys,
 };
-use async_trait::async_trait;
 use protocol::{
     cluster::{Digest, Instance, SeatId},
     lock::LockKind,
     manifest::{Manifest, SnapshotTrigger},
-    observation::Process,
     plan::Plan,
     source,
     time::Moment,
-    turn::{DataEffect, Effect, Failure, FailureKind, Outcome, SaveRequest, StartEtcd},
+    turn::{DataEffect, Effect, Failure, FailureKind, Outcome, SaveRequest},
 };
 use std::{sync::Arc, time::Duration};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The value that must not be readable in the bucket.
 const SECRET: &str = "a secret of the cluster that nobody else may read";
-
-/// A service manager for a member that runs all the time.
-struct Runs;
-
-#[async_trait]
-impl Service for Runs {
-    async fn state(&self) -> Process {
-        Process::Running { quarantined: false }
-    }
-
-    async fn start(&self, _: &StartEtcd) -> Result<(), ServiceError> {
-        Err(ServiceError("this test does not start or stop etcd".into()))
-    }
-
-    async fn stop(&self) -> Result<(), ServiceError> {
-        Err(ServiceError("this test does not start or stop etcd".into()))
-    }
-}
 
 struct SystemClock(std::time::Instant);
 
@@ -67,6 +44,10 @@ impl Clock for SystemClock {
     fn unix(&self) -> u64 {
         std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs()
     }
+
+    fn ahead(&self) -> i64 {
+        0
+    }
 }
 
 /// Performs effects as an agent next to a member. It restores to `dirs`.
@@ -77,12 +58,15 @@ pub(crate) fn runner(
     keys: SnapshotKeys,
 ) -> EffectRunner {
     let state_dir = dirs.state();
+    let member = &cluster.members[0];
+    let running = exec_config(dirs.root.path(), member.peer.clone(), member.client.clone());
+    let running = ExecConfig { data_dir: member.dir.clone(), ..running };
     let ports = Ports {
         clock: Arc::new(SystemClock(std::time::Instant::now())),
         store: bucket.clone(),
         registry: Arc::new(Locks::new(LockKind::DynamoDb, Arc::new(NoTable), bucket.clone(), "p")),
         etcd: Arc::new(EtcdClient::new(PATIENCE, PATIENCE)),
-        service: Arc::new(Runs),
+        service: Arc::new(Exec::new(running)),
         machine: Arc::new(Disk::new("s0", dirs.data(), &state_dir)),
         snapshots: Arc::new(dirs.tools()),
         cloud: None,
@@ -91,7 +75,7 @@ pub(crate) fn runner(
         prefix: "p".into(),
         name: "s0".into(),
         instance: Instance("i".into()),
-        client_url: cluster.members[0].client.clone(),
+        client_url: member.client.clone(),
         socket: state_dir.join("etcd.sock"),
         state_dir,
         incremental: true,

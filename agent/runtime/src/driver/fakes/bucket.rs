@@ -306,4 +306,8 @@ impl Registry for NoTable {
     async fn create_table(&self) -> Result<(), StoreError> {
         Err(StoreError::Unavailable("there is no table here".into()))
     }
+
+    async fn replicas(&self) -> Result<Vec<String>, StoreError> {
+        Ok(Vec::new())
+    }
 }

@@ -15,6 +15,7 @@ use crate::driver::{
 use agent_ports::{
     chunk_source::{ChunkSource, SizeAndDigest},
     etcd::{Etcd, EtcdError, KeyCounts, MemberEndpoint, SnapshotStream, StreamFacts},
+    keys::LiveKeys,
 };
 use async_trait::async_trait;
 pub(super) use bucket::Fault;
@@ -22,12 +23,13 @@ use bucket::{Bucket, NoTable, moved};
 use protocol::{
     cluster::{ClusterId, Instance, MemberId},
     lock::LockKind,
-    observation::{Alarm, ContentCheck, EtcdStatus, ProbeResult},
+    observation::{Alarm, ContentCheck, EtcdStatus, ProbeResult, probes::MemberHeader},
     pack::BLOCK,
     turn::ListedMember,
 };
 use std::{
     ops::Deref,
+    path::Path,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -297,6 +299,38 @@ impl Etcd for FakePorts {
     }
 
     async fn defragment(&self, _: &MemberEndpoint) -> Result<(), EtcdError> {
+        Err(unexpected_call())
+    }
+
+    async fn header(&self, _: &MemberEndpoint) -> Option<MemberHeader> {
+        None
+    }
+
+    async fn refusal_after_restore(&self, _: &Path) -> Result<Option<String>, EtcdError> {
+        Ok(None)
+    }
+
+    async fn addresses(&self, _: &MemberEndpoint) -> Result<Vec<[String; 3]>, EtcdError> {
+        Err(unexpected_call())
+    }
+
+    async fn keys(&self, _: &MemberEndpoint) -> Result<Box<dyn LiveKeys>, EtcdError> {
+        Err(unexpected_call())
+    }
+
+    async fn commit_empty_entry(&self, _: &MemberEndpoint) -> Result<(), EtcdError> {
+        Err(unexpected_call())
+    }
+
+    async fn log_in_for_learner(&self, _: &MemberEndpoint, _: &MemberEndpoint) -> bool {
+        false
+    }
+
+    async fn repeat_own_urls(&self, _: &MemberEndpoint) -> Result<(), EtcdError> {
+        Err(unexpected_call())
+    }
+
+    async fn require_login(&self, _: &MemberEndpoint) -> Result<(), EtcdError> {
         Err(unexpected_call())
     }
 }

@@ -4,6 +4,7 @@ use super::{FakePorts, Fault, Stream};
 use agent_ports::{
     chunk_source::ChunkSource,
     clock::Clock,
+    keys::KeyHistory,
     machine::{Machine, MachineError},
     service::{Service, ServiceError},
     snapshots::{
@@ -13,14 +14,17 @@ use agent_ports::{
 };
 use async_trait::async_trait;
 use protocol::{
-    cluster::{ClusterId, Digest, MemberId, SeatId},
+    cluster::{ClusterId, Digest, MemberId, Nonce, SeatId},
+    divergence::OtherDataDir,
     observation::{
         AttemptId, EntryId, LogState, LogSummary, MemberData, MemberDatabase, MemberHost,
         PersistentState, Process, TableState,
     },
     plan::Plan,
+    provenance::{Hold, Provenance},
     time::Moment,
     turn::StartEtcd,
+    version::InstalledVersions,
 };
 use std::path::{Path, PathBuf};
 
@@ -42,6 +46,10 @@ impl Clock for FakePorts {
     fn unix(&self) -> u64 {
         1_790_000_000
     }
+
+    fn ahead(&self) -> i64 {
+        0
+    }
 }
 
 #[async_trait]
@@ -56,6 +64,54 @@ impl Service for FakePorts {
 
     async fn stop(&self) -> Result<(), ServiceError> {
         Err(ServiceError(WHY.into()))
+    }
+
+    async fn doubt(&self) -> Option<String> {
+        None
+    }
+
+    async fn quota(&self) -> Option<u64> {
+        None
+    }
+
+    async fn configured_quota(&self) -> Option<u64> {
+        None
+    }
+
+    async fn conflict(&self) -> Option<String> {
+        None
+    }
+
+    fn missing_gate(&self) -> Option<String> {
+        None
+    }
+
+    fn rollback_warning(&self) -> Option<String> {
+        None
+    }
+
+    fn other_data_dir(&self) -> Option<OtherDataDir> {
+        None
+    }
+
+    fn peer_names(&self) -> Option<Vec<String>> {
+        None
+    }
+
+    async fn versions(&self) -> InstalledVersions {
+        InstalledVersions::default()
+    }
+
+    async fn last_error(&self) -> Option<String> {
+        None
+    }
+
+    async fn last_exit(&self) -> Option<String> {
+        None
+    }
+
+    fn has_container_ended(&self) -> bool {
+        false
     }
 }
 
@@ -124,6 +180,30 @@ impl Machine for FakePorts {
     }
 
     async fn read_log(&self) -> Result<LogSummary, MachineError> {
+        no_disk()
+    }
+
+    async fn log_damage(&self) -> Option<String> {
+        None
+    }
+
+    async fn provenance(&self, _: Option<u64>) -> Option<Provenance> {
+        None
+    }
+
+    async fn read_hold(&self) -> Hold {
+        Hold::NotKept
+    }
+
+    async fn hold(&self, _: Option<&str>) -> Result<(), MachineError> {
+        no_disk()
+    }
+
+    async fn read_sign_off(&self) -> Option<Nonce> {
+        None
+    }
+
+    async fn mark_sign_off(&self, _: Option<&Nonce>) -> Result<(), MachineError> {
         no_disk()
     }
 }
@@ -209,6 +289,22 @@ impl Snapshots for FakePorts {
     }
 
     async fn clear_scratch(&self) -> Result<(), SnapshotError> {
+        no_tool()
+    }
+
+    async fn salvage_replaced(
+        &self,
+        _: ClusterId,
+        _: &Path,
+    ) -> Result<SalvagedData, SnapshotError> {
+        no_tool()
+    }
+
+    async fn keys(&self, _: &VerifiedFile) -> Result<Box<dyn KeyHistory>, SnapshotError> {
+        no_tool()
+    }
+
+    async fn rewind(&self, _: &Path, _: u64) -> Result<u64, SnapshotError> {
         no_tool()
     }
 }

@@ -139,4 +139,8 @@ impl Registry for BucketTable {
     async fn create_table(&self) -> Result<(), StoreError> {
         Ok(()) // the first write creates the object
     }
+
+    async fn replicas(&self) -> Result<Vec<String>, StoreError> {
+        Ok(Vec::new())
+    }
 }

@@ -27,4 +27,8 @@ impl Registry for NoTable {
     async fn create_table(&self) -> Result<(), StoreError> {
         refusal()
     }
+
+    async fn replicas(&self) -> Result<Vec<String>, StoreError> {
+        Ok(Vec::new())
+    }
 }

@@ -213,4 +213,8 @@ impl Registry for Faulty<DynamoTable> {
     async fn create_table(&self) -> Result<(), StoreError> {
         self.inner.create_table().await
     }
+
+    async fn replicas(&self) -> Result<Vec<String>, StoreError> {
+        self.inner.replicas().await
+    }
 }

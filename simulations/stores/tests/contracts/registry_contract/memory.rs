@@ -38,4 +38,8 @@ impl Registry for MemoryTable {
     async fn create_table(&self) -> Result<(), StoreError> {
         Ok(())
     }
+
+    async fn replicas(&self) -> Result<Vec<String>, StoreError> {
+        Ok(Vec::new())
+    }
 }
