@@ -6,9 +6,9 @@
 //! only `"`, `\`, `` ` `` and `$`; without quotes it escapes any character. Variables are not expanded, and
 //! lines without `=` are ignored.
 //!
-//! There are three differences: a quote that is never closed is an error, where systemd hides the mistake.
-//! `export` before a name is accepted, because shells read the file too. So is a byte order mark, which some
-//! editors write. [`assignments`] also reports lines that systemd reads differently than intended.
+//! There are two differences: a quote that is never closed is an error, where systemd hides the mistake.
+//! `export` before a name is accepted, because shells read the file too. [`assignments`] also reports lines that
+//! systemd reads differently than intended.
 
 use agent_ports::limits;
 use std::{collections::BTreeMap, path::Path};
@@ -97,7 +97,7 @@ pub fn assignments(text: &str) -> Result<BTreeMap<String, Assignment>, EnvFileEr
         has_comment: false,
         found: BTreeMap::new(),
     };
-    for c in text.strip_prefix('\u{feff}').unwrap_or(text).chars() {
+    for c in text.chars() {
         parser.state = parser.step(c);
         if c == char::REPLACEMENT_CHARACTER {
             parser.damaged = Some(parser.line);

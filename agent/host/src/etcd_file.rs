@@ -95,7 +95,7 @@ pub(crate) fn root(text: &str) -> Result<Mapping<'_>, String> {
     let mut loader = YamlLoader::default();
     loader.early_parse(false);
     loader.allow_duplicate_keys(true); // as etcd, which takes the last one
-    let read = Parser::new_from_str(text.trim_start_matches('\u{feff}')).load(&mut loader, false);
+    let read = Parser::new_from_str(text).load(&mut loader, false);
     if let Some(why) = read.err().or_else(|| loader.error().cloned()) {
         return Err(format!("invalid YAML: {why}"));
     }
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     /// As etcd's own example has it, with YAML 1.1's ways to write a value.
-    const FILE: &str = "\u{feff}# This is the configuration file for the etcd server.\r
+    const FILE: &str = "# This is the configuration file for the etcd server.\r
 name: 'default'\r
 data-dir: /var/lib/etcd   # its own disk\r
 wal-dir:\r

@@ -39,9 +39,13 @@ pub fn read(path: &Path, most: usize) -> io::Result<Vec<u8>> {
 /// Reads a whole text file of at most [`FILE_MAX`] bytes.
 ///
 /// # Errors
-/// As [`read`].
+/// As [`read`], or [`ErrorKind::InvalidData`]: it has a NUL. Parsers would take that for the end of the file, or skip
+/// its line.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    Ok(decode(&read(path, FILE_MAX)?))
+    let text = decode(&read(path, FILE_MAX)?);
+    let Some(line) = text.lines().position(|line| line.contains('\0')) else { return Ok(text) };
+    let why = format!("line {} has a NUL byte, as in UTF-16 without a byte order mark", line + 1);
+    Err(io::Error::new(ErrorKind::InvalidData, why))
 }
 
 /// Reads a whole PEM file of at most `CERTIFICATES_MAX` bytes.
@@ -49,19 +53,10 @@ pub fn read_pem(path: &Path) -> io::Result<String> {
     Ok(decode(&read(path, CERTIFICATES_MAX)?))
 }
 
-/// Decodes UTF-8, or UTF-16 as Windows writes it, with or without a byte order mark. Invalid sequences become U+FFFD,
+/// Decodes UTF-8, or UTF-16 that begins with a byte order mark, and drops the mark. Invalid sequences become U+FFFD,
 /// because they are harmless in a comment.
 pub fn decode(bytes: &[u8]) -> String {
-    let utf_16 = |unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16_lossy(&units)
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..=255, 0, ..] => utf_16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=255, ..] => utf_16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    text.trim_start_matches('\u{feff}').into()
+    encoding_rs::UTF_8.decode(bytes).0.into_owned()
 }
 
 #[cfg(test)]

@@ -467,6 +467,8 @@ fn text_of(path: &Path, must: bool, setting: &str) -> Result<Option<String>, Pro
         format!(
             "remove everything but settings from that file, or specify the correct file with {setting}"
         )
+    } else if error.kind() == ErrorKind::InvalidData {
+        format!("save {} as UTF-8", path.display())
     } else {
         format!("run it as root, or specify a readable file with {setting}")
     };

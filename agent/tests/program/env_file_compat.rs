@@ -164,7 +164,6 @@ fn quotes_and_backslashes_are_read_as_systemd_does() {
         ("A=$B", "$B"),
         ("export A=b", "b"),
         ("export\tA=b", "b"),
-        ("\u{feff}A=b", "b"),
     ];
     for (text, value) in cases {
         assert_eq!(value_of(text, "A").as_deref(), Some(value), "{text:?}");

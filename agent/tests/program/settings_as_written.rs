@@ -54,13 +54,12 @@ fn values((code, shown): (i32, Value)) -> Vec<(Value, Value)> {
     all.map(|setting| (setting["name"].clone(), setting["value"].clone())).collect()
 }
 
-fn encodings(text: &str) -> [Vec<u8>; 6] {
+fn encodings(text: &str) -> [Vec<u8>; 5] {
     let windows = text.replace('\n', "\r\n");
     let marked = format!("\u{feff}{windows}");
     [
         marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         [b"# M\xfcller, in Latin-1\n", text.as_bytes()].concat(),
         marked.into_bytes(),
         windows.into_bytes(),
@@ -96,6 +95,24 @@ fn other_encodings_give_the_same_settings() {
     let plain = values(show(PLAIN.as_bytes(), b""));
     for (number, (settings, yaml)) in encodings(&settings).iter().zip(encodings(yaml)).enumerate() {
         assert_eq!(values(show(settings, &yaml)), plain, "encoding {number}");
+    }
+}
+
+#[test]
+fn utf_16_without_its_mark_is_refused_with_its_file() {
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        let unmarked = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(unit));
+        for (file, (code, said)) in [
+            ("DIR/env", show(&unmarked(PLAIN), b"")),
+            ("DIR/cluster.yaml", show(PLAIN.as_bytes(), &unmarked("etcd: {}\n"))),
+        ] {
+            let said = said.to_string();
+            let cure = format!("save {file} as UTF-8");
+            assert!(
+                code == 2 && said.contains("byte order mark") && said.contains(&cure),
+                "{said}"
+            );
+        }
     }
 }
 

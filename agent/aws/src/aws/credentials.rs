@@ -3,7 +3,7 @@
 //! The sources are those of the SDK's default chain: environment, profiles, a token file, a container's
 //! agent, the instance's metadata.
 
-use agent_ports::{limits, object_store::StoreError};
+use agent_ports::object_store::StoreError;
 use aws_config::{
     SdkConfig, default_provider::credentials::DefaultCredentialsChain, meta::ProviderChainError,
     provider_config::ProviderConfig,
@@ -15,7 +15,6 @@ use aws_credential_types::{
 use aws_smithy_types::error::ErrorMetadata;
 use std::{
     error::Error,
-    path::PathBuf,
     time::{Duration, SystemTime},
 };
 use tokio::{sync::Mutex, task::JoinHandle, time::Instant};
@@ -141,21 +140,7 @@ async fn load_from_chain(sdk: SdkConfig) -> Result {
         config = config.with_timeout_config(timeouts.clone());
     }
     let chain = DefaultCredentialsChain::builder().configure(config).region(sdk.region().cloned());
-    let found = chain.build().await.provide_credentials().await;
-    checked(found.map_err(|error| wrong_encoding().unwrap_or(error))?)
-}
-
-/// The SDK reads its files only as plain UTF-8, and does not say why it skips another one.
-fn wrong_encoding() -> Option<CredentialsError> {
-    let files = [("AWS_SHARED_CREDENTIALS_FILE", "credentials"), ("AWS_CONFIG_FILE", "config")];
-    files.into_iter().find_map(|(variable, name)| {
-        let usual = || Some(std::env::home_dir()?.join(".aws").join(name));
-        let file = std::env::var_os(variable).map(PathBuf::from).or_else(usual)?;
-        let bytes = limits::read(&file, limits::FILE_MAX).ok()?;
-        let is_plain = str::from_utf8(&bytes).is_ok_and(|text| !text.contains(['\u{feff}', '\0']));
-        let text = format!("{} must be saved as UTF-8 without a byte order mark", file.display());
-        (!is_plain).then(|| CredentialsError::invalid_configuration(text))
-    })
+    checked(chain.build().await.provide_credentials().await?)
 }
 
 /// The credentials without white space at their ends. The SDK panics on a key or token that does not fit into a header.

@@ -274,7 +274,7 @@ impl PodInstaller {
         let gated = self.manifest.rewritten(Some(&self.files)).map_err(io::Error::other)?;
         if settings.is_some() && !self.files.program().exists() {
             let text = durable::read(Path::new(OWN_FILE))?.unwrap_or_default();
-            let set = env_file::parse(&String::from_utf8_lossy(&text)).map_err(io::Error::other)?;
+            let set = env_file::parse(&limits::decode(&text)).map_err(io::Error::other)?;
             durable::write(
                 &self.files.users_settings(),
                 Vec::from_iter(set.into_keys()).join("\n").as_bytes(),

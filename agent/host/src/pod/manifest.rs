@@ -370,7 +370,7 @@ mod tests {
     fn the_gate_is_added_once_and_removed_whole() {
         let json =
             serde_json::to_string(&Manifest::parse(KUBEADM).expect("valid").pod).expect("JSON");
-        let windows = format!("\u{feff}# edited\r\n{}", KUBEADM.replace('\n', "\r\n"));
+        let windows = format!("# edited\r\n{}", KUBEADM.replace('\n', "\r\n"));
         for text in [KUBEADM, &windows, &json] {
             let changed = |from: &Manifest, gate| {
                 Manifest::parse(&from.rewritten(gate).expect("rewritten")).expect("valid")

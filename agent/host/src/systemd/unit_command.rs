@@ -68,7 +68,7 @@ struct Variable {
 /// The variables that a file sets; none if there is no such file. `None`: systemd may find some in it that are not
 /// found here.
 fn read_variables(file: &Path) -> Option<Vec<(String, String)>> {
-    // systemd reads no UTF-16
+    // systemd knows neither UTF-16 nor byte order marks
     match limits::read(file, limits::FILE_MAX) {
         Ok(bytes) => {
             Some(env_file::parse(&String::from_utf8_lossy(&bytes)).ok()?.into_iter().collect())

@@ -415,6 +415,6 @@ async fn a_credentials_file_in_another_encoding_is_named() {
         let file = write(&stores.home("windows"), ".aws/credentials", "");
         fs::write(&file, bytes).expect("written");
         let (_, _, stderr) = run(&env, &["snapshot", "ls"]).await;
-        assert!(stderr.contains(&format!("{file} must be saved as UTF-8")), "{stderr}");
+        assert!(stderr.contains(&file) && stderr.contains("AWS credentials"), "{stderr}");
     }
 }
