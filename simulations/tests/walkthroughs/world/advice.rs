@@ -1,6 +1,9 @@
 //! Prints the advice of `status`, and follows it at the end of every walkthrough.
 
-use super::World;
+use super::{
+    World,
+    transcript::{Recorded, code_of},
+};
 use protocol::{
     coordinator::{Advice, AgentReports, ClusterState, Mode, OperatorAction},
     reason::{Reason, ReasonCode},
@@ -53,10 +56,12 @@ impl World {
                 it.unix_time += 3600;
             })
             .swap_remove(0);
-        self.lines.extend(advice.protection.gaps.into_iter().map(|it| it.text.into()));
+        for gap in advice.protection.gaps {
+            self.show_with(code_of(&gap), &gap.text);
+        }
     }
 
-    /// Handles `advice`, which may have the words `texts`, `conditions`, `at=MACHINE`, `gate-missing=NAME` and `expired=NAME`.
+    /// Handles `advice`, which may have the words `at=MACHINE`, `gate-missing=NAME` and `expired=NAME`.
     pub(super) fn show_advice(&mut self, words: &[&str]) {
         let (mut reasons, mut at) = (Vec::new(), 0);
         for (word, name) in words.iter().filter_map(|it| it.split_once('=')) {
@@ -73,22 +78,18 @@ impl World {
         }
         let (_, Advice { protection, actions }) =
             self.advice_with(|it| it.reasons.extend(reasons)).swap_remove(at);
-        let gaps: Vec<&str> = protection.gaps.iter().map(|gap| gap.code.name()).collect();
+        let gaps = Vec::from_iter(protection.gaps.iter().map(code_of));
         let unprotected = format!("not protected: {}", gaps.join(", "));
-        self.lines.push(if gaps.is_empty() { "protected".into() } else { unprotected });
+        self.show(if gaps.is_empty() { "protected".into() } else { unprotected });
         for OperatorAction { code, text, node, argv, precondition } in actions {
-            self.lines
-                .extend((code == ReasonCode::Retrying || words.contains(&"texts")).then_some(text));
-            let is_spelled_out = words.contains(&"conditions");
-            let condition = precondition.map(|it| {
-                format!(" if {}", if is_spelled_out { &it.text } else { it.kind.name() })
-            });
             let node = node.as_deref().unwrap_or("any node");
-            self.lines.push(format!(
-                "on {node}{}: {}",
-                condition.unwrap_or_default(),
-                argv.join(" ")
-            ));
+            let condition = precondition.as_ref().map(|it| format!(" if {}", it.kind.name()));
+            let head = format!("{} on {node}{}", code.name(), condition.unwrap_or_default());
+            let spelled_out = precondition.map(|it| format!(" (if {})", it.text));
+            self.log(
+                format!("{head}: {} -- {text}{}", argv.join(" "), spelled_out.unwrap_or_default()),
+                Recorded::Answer(format!("{head}: {}", without_varying_values(&argv))),
+            );
         }
     }
 
@@ -143,6 +144,17 @@ impl World {
             _ => return None,
         })
     }
+}
+
+/// A command without its sentence, the id of its question and the hash in the name of its snapshot.
+fn without_varying_values(argv: &[String]) -> String {
+    let varies = |at: usize| at > 0 && matches!(&*argv[at - 1], "--because" | "--question");
+    let words = argv.iter().enumerate().map(|(at, word)| match word.split_once('-') {
+        _ if varies(at) => "_",
+        Some((revision, _)) if word.contains("/snap/") => revision,
+        _ => word,
+    });
+    Vec::from_iter(words).join(" ")
 }
 
 fn check_command(action: &OperatorAction) {

@@ -16,14 +16,14 @@ impl World {
         let kind = AlarmKind::parse(kind).expect("an alarm");
         let member = (name != "-").then(|| self.member_of(self.machine(name)));
         self.alarms.insert(Alarm { kind, member });
-        self.print(name, &format!("!! alarm {}", kind.name()));
+        self.note(name, &format!("!! alarm {}", kind.name()));
     }
 
     /// Handles `full NAME` and `room NAME`.
     pub(super) fn fill(&mut self, name: &str, full: bool) {
         let machine = self.machine(name);
         self.machines[machine].at_quota = full;
-        self.print(name, if full { "!! full" } else { "!! room" });
+        self.note(name, if full { "!! full" } else { "!! room" });
     }
 
     fn member_of(&self, machine: usize) -> MemberId {

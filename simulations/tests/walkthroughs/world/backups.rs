@@ -14,7 +14,7 @@ impl World {
 
     pub(super) fn restore_table(&mut self) {
         self.table.put_back(self.table_backup.clone());
-        self.print("", "!! put-table-back");
+        self.note("", "!! put-table-back");
     }
 
     /// What `requorum repair-table` does on this machine.
@@ -35,14 +35,13 @@ impl World {
             serving,
             plans: self.bucket.plans(),
         };
-        let text = match repair_change(&known, format!("repair-{}", self.now)) {
-            Ok(None) => "the table is up to date".to_owned(),
+        match repair_change(&known, format!("repair-{}", self.now)) {
+            Ok(None) => self.show("the table is up to date".to_owned()),
             Ok(Some(change)) => {
                 assert_eq!(self.write_table(&self.uid(), &change), WriteOutcome::Applied);
-                "the table is repaired".to_owned()
+                self.show("the table is repaired".to_owned());
             }
-            Err(note) => format!("refused {}: {}", note.code.name(), note.text),
-        };
-        self.lines.push(text);
+            Err(why) => self.show_reply("refused", &why),
+        }
     }
 }

@@ -1,30 +1,20 @@
-//! Answers the agents' checks after `policy checks=on`, and prints what they then promise. Only a full disk and a cut link
-//! fail a check.
+//! Answers the agents' checks, and prints what they then promise. Only a full disk and a cut link fail a check.
 
 use super::{QueuedEvent, World};
 use protocol::{
-    checks::{Check, CheckInput, CheckKind, CheckResult, Fault, NodeKeys, PeerPort, PeerTrust},
-    coordinator::{AgentReports, Coordinator},
-    time::Span,
+    checks::{Check, CheckInput, CheckKind, CheckResult, Fault, PeerPort, PeerTrust},
+    coordinator::{AgentReports, Promise},
     turn::Event,
 };
-use std::collections::BTreeMap;
 
 /// How long a check takes, in milliseconds.
 const CHECK_TIME: u64 = 50;
 
 impl World {
-    pub(super) fn checking(&self, core: Coordinator) -> Coordinator {
-        match self.check_reports {
-            Some(_) => core.with_checks(Span(0), NodeKeys::default()).with_readiness(),
-            None => core,
-        }
-    }
-
     /// Deletes the votes, with the reports in them.
     pub(super) fn forget_votes(&mut self) {
         self.bucket.delete_votes();
-        self.check_reports = self.check_reports.take().map(|_| BTreeMap::new());
+        self.check_reports.clear();
     }
 
     pub(super) fn begin_checks(&mut self, index: usize) {
@@ -67,13 +57,21 @@ impl World {
         self.handle(index, Event::Checks(CheckInput::Ended(check, result)));
     }
 
+    pub(super) fn promise(&self, name: &str) -> Promise {
+        let machine = self.machine(name);
+        let core = &self.agents.iter().find(|it| it.machine == machine).expect("it runs").core;
+        let now = self.machines[machine].moment(self.now);
+        core.promise(now, &AgentReports::default()).expect("it has read the records")
+    }
+
     /// Handles `promise NAME`: what this node promises, and how many voters it says may fail.
     pub(super) fn show_promise(&mut self, name: &str) {
         let machine = self.machine(name);
         let core = &self.agents.iter().find(|it| it.machine == machine).expect("it runs").core;
         let now = self.machines[machine].moment(self.now);
-        let promise = core.promise(now, &AgentReports::default()).expect("checks are on");
         let spare = core.check_summary(now).and_then(|it| it.spare);
-        self.print(name, &format!("{promise:?}, spare voters: {spare:?}"));
+        let promise = format!("{:?}", self.promise(name));
+        let (kind, rest) = promise.split_once('(').unwrap_or((&promise, ""));
+        self.show_with(format!("{name} {kind}, spare voters {spare:?}"), rest);
     }
 }

@@ -39,9 +39,19 @@ impl World {
         self.start_if_allowed(name, &decision);
     }
 
+    pub(super) fn show_decision(&mut self, name: &str, decision: &StartDecision) {
+        let (kind, why) = match decision {
+            StartDecision::Start(why) => ("Start", why),
+            StartDecision::Pending(why) => ("Pending", why),
+            StartDecision::Fenced(why) => ("Fenced", why),
+            StartDecision::Unknown(why) => ("Unknown", why),
+        };
+        self.show_with(format!("{name} gate {kind}"), why);
+    }
+
     fn start_if_allowed(&mut self, name: &str, decision: &StartDecision) {
         let at = self.machine(name);
-        self.print(name, &format!("{decision:?}"));
+        self.show_decision(name, decision);
         if !matches!(decision, StartDecision::Start(_)) {
             return;
         }

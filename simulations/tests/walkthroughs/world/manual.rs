@@ -39,7 +39,7 @@ impl World {
                 _ => panic!("no such work: {what}"),
             }
         }
-        self.print("", &format!("!! manually {what} {}", names.join(" ")));
+        self.note("", &format!("!! manually {what} {}", names.join(" ")));
     }
 
     pub(super) fn save_diverged(

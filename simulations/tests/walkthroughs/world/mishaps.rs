@@ -57,14 +57,14 @@ impl World {
             "logs" => self.logs_refused = true,
             _ => panic!("no such damage: {what}"),
         }
-        self.print("", &format!("!! damage {what}"));
+        self.note("", &format!("!! damage {what}"));
     }
 
     /// From now on every read of this seat's vote fails.
     pub(super) fn truncate_vote(&mut self, name: &str) {
         let seat = self.policy.seats.iter().find(|seat| seat.name == name).expect("a seat");
         self.truncated_votes.insert(seat.id);
-        self.print(name, "!! truncate-vote");
+        self.note(name, "!! truncate-vote");
     }
 
     /// Makes a seat's record that of an agent that does not follow etcd's member list.
@@ -86,7 +86,7 @@ impl World {
     pub(super) fn unheard(&mut self, name: &str, entries: usize) {
         let member = self.member_mut(name);
         member.commit = member.log.len() - entries;
-        self.print(name, &format!("!! unheard {entries}"));
+        self.note(name, &format!("!! unheard {entries}"));
     }
 
     /// This member was the leader and was cut off. It appended writes that no other member has, and it
@@ -94,13 +94,13 @@ impl World {
     pub(super) fn uncommitted(&mut self, name: &str, entries: usize) {
         let member = self.member_mut(name);
         (0..entries as u64).for_each(|at| member.log.push(member.term, Entry::Put(1_000_000 + at)));
-        self.print(name, &format!("!! uncommitted {entries}"));
+        self.note(name, &format!("!! uncommitted {entries}"));
     }
 
     /// Damaged snapshots can be read again.
     pub(super) fn repair_snapshots(&mut self) {
         self.bucket.contents.values_mut().for_each(|content| content.sound = true);
-        self.print("", "!! mend snapshots");
+        self.note("", "!! mend snapshots");
     }
 
     /// These machines run etcd, and have no agents yet.
@@ -134,7 +134,7 @@ impl World {
             here.dir_mut().member = Some(state);
             here.etcd = Some(STARTED);
         }
-        self.print(name, &format!("{decision:?}"));
+        self.show_decision(name, &decision);
     }
 
     /// An operator starts the member that etcd lists for a machine, without its agent.
@@ -145,7 +145,7 @@ impl World {
         let here = &mut self.machines[machine];
         here.dir_mut().member = Some(state.expect("etcd lists it"));
         here.etcd = Some(STARTED);
-        self.print(name, "!! started by hand");
+        self.note(name, "!! started by hand");
     }
 
     /// An operator changes etcd's members without the agents.
@@ -171,7 +171,7 @@ impl World {
             _ => panic!("no such change: {how}"),
         }
         self.change_members(cluster, peers);
-        self.print("", &format!("!! by hand: {how} {name}"));
+        self.note("", &format!("!! by hand: {how} {name}"));
     }
 
     /// `systemctl start` if a start may mean a restore. The unit's gate decides, and the start ends the
@@ -193,7 +193,7 @@ impl World {
         };
         let start = (Starter::Gate { joins: false }, Some(&decision));
         let decision = self.ask_gate_about(machine, start, true);
-        self.print(&me.name, &format!("{decision:?}"));
+        self.show_decision(&me.name, &decision);
         if let Some(over) = restart::operator_stop_change(&me, &self.records(), false) {
             assert_eq!(self.write_table(&self.uid(), &over), WriteOutcome::Applied);
         }
@@ -221,7 +221,7 @@ impl World {
         assert!(self.machines[one].etcd.is_none() && self.machines[other].etcd.is_none());
         let volume = self.machines[one].volume.take();
         self.machines[one].volume = std::mem::replace(&mut self.machines[other].volume, volume);
-        self.print("", "!! volumes swapped");
+        self.note("", "!! volumes swapped");
     }
 
     /// The volume of a terminated machine is mounted on another one, before its agent starts.
@@ -230,7 +230,7 @@ impl World {
         assert!(self.machines[from].terminated && self.machines[at].etcd.is_none());
         self.machines[at].volume = self.machines[from].volume.take();
         self.faults[at].unmounted = None;
-        self.print(to, "!! the old machine's volume is mounted");
+        self.note(to, "!! the old machine's volume is mounted");
     }
 
     /// The manifest key for `oldest` or `newest`; any other text is a key already.

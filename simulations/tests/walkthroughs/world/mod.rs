@@ -9,6 +9,7 @@ mod advice;
 mod alarms;
 mod backups;
 mod checks;
+mod expect;
 mod gates;
 mod machines;
 mod manual;
@@ -20,12 +21,13 @@ mod regions;
 pub(crate) mod script;
 mod mishaps;
 mod sites;
+mod transcript;
 mod verbs;
 mod watch;
 
 use machines::Faults;
 use protocol::{
-    checks::{Check, CheckReport},
+    checks::{Check, CheckReport, NodeKeys},
     cluster::{ClusterId, SeatId},
     coordinator::{Coordinator, Policy},
     limits::Timers,
@@ -42,6 +44,10 @@ use simulations::world::{
     stores::{Bucket, LockTable},
 };
 use std::collections::{BTreeMap, BTreeSet};
+use transcript::Recorded;
+
+/// The default of `REQUORUM_REHEARSAL_INTERVAL`.
+const REHEARSAL_INTERVAL: Span = Span::seconds(24 * 3600);
 
 /// An event that waits in the queue.
 enum QueuedEvent {
@@ -98,8 +104,8 @@ pub(crate) struct World {
     voted_at: BTreeMap<SeatId, u64>,
     /// How often agents have read the votes.
     vote_reads: u64,
-    /// The report in each seat's vote; `None` if the agents make no checks.
-    check_reports: Option<BTreeMap<SeatId, CheckReport>>,
+    /// The report in each seat's vote.
+    check_reports: BTreeMap<SeatId, CheckReport>,
     policy: Policy,
     s3_cut: bool,
     table_cut: bool,
@@ -125,24 +131,20 @@ pub(crate) struct World {
     look_delay: u64,
     /// etcd's quota. A database has half of it, unless it is full.
     quota: u64,
-    /// Observations include the provenance of the data.
-    reads_provenance: bool,
     survivor_first: bool,
+    /// No setting names the failure period of a member. The short timers name one too.
     replaces_early: bool,
     /// In a StatefulSet: whether the agents sign off.
     signs_off: Option<bool>,
     /// The clusters that operators have started without the gate since the last commit.
     started_manually: BTreeSet<ClusterId>,
     acked: Vec<u64>,
-    lines: Vec<String>,
+    log: transcript::Log,
     watch: watch::Watch,
 }
 
 impl World {
     pub(crate) fn new() -> Self {
-        // Most walkthroughs need the whole failure period for their faults. Those in `early` unset it.
-        let policy =
-            Policy { confirms_early: false, ..Policy::new(Timers::QUICK, Vec::new(), true) };
         Self {
             now: 0,
             count: 0,
@@ -160,8 +162,8 @@ impl World {
             regions: BTreeMap::new(),
             voted_at: BTreeMap::new(),
             vote_reads: 0,
-            check_reports: None,
-            policy,
+            check_reports: BTreeMap::new(),
+            policy: Policy::new(Timers::QUICK, Vec::new(), true),
             s3_cut: false,
             table_cut: false,
             behind_link: 0,
@@ -175,13 +177,12 @@ impl World {
             data_delay: 400,
             look_delay: 15,
             quota: 1000,
-            reads_provenance: false,
             survivor_first: false,
-            replaces_early: false,
+            replaces_early: true,
             signs_off: None,
             started_manually: BTreeSet::new(),
             acked: Vec::new(),
-            lines: Vec::new(),
+            log: transcript::Log::default(),
             watch: watch::Watch::default(),
         }
     }
@@ -210,8 +211,12 @@ impl World {
             process,
             machine,
             core: self
-                .checking(self.in_pod(Coordinator::new(self.policy_of(machine), me), machine))
-                .with_early_replacement(self.replaces_early)
+                .in_pod(Coordinator::new(self.policy_of(machine), me), machine)
+                .with_checks(REHEARSAL_INTERVAL, NodeKeys::default())
+                .with_readiness()
+                .with_early_replacement(
+                    self.replaces_early && self.policy.timers == Timers::PRODUCTION,
+                )
                 .with_survivor_first(self.survivor_first)
                 .allowing_not_atomic(self.faults[machine].allows_not_atomic),
             paused: false,
@@ -305,7 +310,7 @@ impl World {
         }
         if self.agents[index].is_ending && self.agents[index].core.may_exit(now) {
             let name = self.machines[self.agents.remove(index).machine].instance.0.clone();
-            self.print(&name, "exits");
+            self.log(format!("{name} exits"), Recorded::Step { actor: name, step: "exits".into() });
         }
     }
 
@@ -324,11 +329,6 @@ impl World {
             }
         }
         true
-    }
-
-    fn print(&mut self, who: &str, what: &str) {
-        let line = format!("{:>7}.{:03} {who:<3} {what}", self.now / 1000, self.now % 1000);
-        self.lines.push(line.trim_start().to_owned());
     }
 
     /// Half of the time that an effect takes, in milliseconds.

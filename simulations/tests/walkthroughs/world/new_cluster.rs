@@ -8,6 +8,6 @@ impl World {
     pub(super) fn found_from_snapshot(&mut self, uid: &str, from: &str) {
         let member = self.machines[self.machine(from)].dir().member.as_ref().expect("it has data");
         new_cluster::found(&mut self.bucket, &mut self.table, uid, &self.policy.seats, member);
-        self.print("", &format!("cluster.json names {}", self.uid()));
+        self.show(format!("cluster.json names {}", self.uid()));
     }
 }

@@ -1,28 +1,43 @@
 //! Prints what the agents would tell an operator.
 
-use super::World;
+use super::{
+    World,
+    transcript::{Recorded, code_of},
+};
 use protocol::{
-    coordinator::{MemberState, NextStep},
+    coordinator::{MemberState, NextStep, Outlook},
     registry::RestoreRequest,
+    time::Span,
 };
 
 impl World {
-    /// Handles `outlook`. All agents that reach the stores must have the same one; the earliest time counts.
-    pub(super) fn show_outlook(&mut self) {
-        let reading = self.agents.iter().filter(|agent| !agent.paused && !agent.cut);
-        let outlooks = reading.map(|agent| {
+    /// The outlook of each agent that reaches the stores, and the nodes that its restore would wait for.
+    fn outlooks(&self) -> impl Iterator<Item = (Outlook, Vec<String>)> {
+        self.agents.iter().filter(|agent| !agent.paused && !agent.cut).map(|agent| {
             let now = self.machines[agent.machine].moment(self.now);
             let outlook = agent.core.outlook(now).expect("it has read the records");
             (outlook, agent.core.awaited_nodes(now))
-        });
-        let (outlooks, awaited): (Vec<_>, Vec<_>) = outlooks.unzip();
+        })
+    }
+
+    pub(super) fn earliest_due(&self) -> Option<Span> {
+        self.outlooks().filter_map(|(outlook, _)| outlook.due).min()
+    }
+
+    /// Handles `outlook`. All agents that reach the stores must have the same one; the earliest time counts.
+    pub(super) fn show_outlook(&mut self) {
+        let next = |step: &NextStep| match step {
+            NextStep::Unknown(why) => format!("Unknown({})", code_of(why)),
+            step => format!("{step:?}"),
+        };
+        let (outlooks, awaited): (Vec<_>, Vec<_>) = self.outlooks().unzip();
         let texts: Vec<String> = outlooks
             .iter()
-            .map(|it| format!("{:?} {:?}, next: {:?}", it.state, it.members, it.next))
+            .map(|it| format!("{:?} {:?}, next: {}", it.state, it.members, next(&it.next)))
             .collect();
         assert!(texts.iter().all(|text| *text == texts[0]), "the agents differ: {texts:#?}");
-        let due = outlooks.iter().filter_map(|outlook| outlook.due).min();
-        let due = due.map(|due| format!(" in {} ms", due.0)).unwrap_or_default();
+        let due = self.earliest_due();
+        let due = due.map(|due| format!(": in {} ms", due.0)).unwrap_or_default();
         let long = if outlooks[0].is_lost_long { ", for long" } else { "" };
         let awaited = match (&outlooks[0].next, &awaited[0][..]) {
             (NextStep::BeginRestore { .. }, names @ [_, ..]) => {
@@ -30,7 +45,8 @@ impl World {
             }
             _ => String::new(),
         };
-        self.print("all", &format!("{}{due}{long}{awaited}", texts[0]));
+        let head = format!("{}{long}{awaited}", texts[0]);
+        self.log(format!("{head}{due}"), Recorded::Answer(head));
     }
 
     /// Whether any agent's outlook has a dead member.
@@ -65,6 +81,6 @@ impl World {
         let codes: Vec<&str> = preview.obstacles.iter().map(|why| why.code.name()).collect();
         let nodes = preview.nodes.iter().filter(|(_, left_out)| left_out.is_none());
         let nodes: Vec<&str> = nodes.map(|(name, _)| name.as_str()).collect();
-        self.lines.push(format!("{kind} on {nodes:?}, prevented by {codes:?}"));
+        self.show(format!("{kind} on {nodes:?}, prevented by {codes:?}"));
     }
 }

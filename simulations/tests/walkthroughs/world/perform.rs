@@ -90,8 +90,8 @@ impl World {
             }
             Effect::ReadVotes => self.exchange(&uid, None),
             Effect::ExchangeVotes(vote, report) => {
-                if let Some((reports, report)) = self.check_reports.as_mut().zip(report) {
-                    reports.insert(vote.seat_id, *report);
+                if let Some(report) = report {
+                    self.check_reports.insert(vote.seat_id, *report);
                 }
                 self.exchange(&uid, Some(&vote))
             }
@@ -197,7 +197,7 @@ impl World {
 
     fn read_history(&self, machine: usize, answer: &ProbeResult) -> Option<DataHistory> {
         let here = &self.machines[machine];
-        let mut found = here.read_provenance(answer).filter(|_| self.reads_provenance)?;
+        let mut found = here.read_provenance(answer)?;
         found.hold = here.held_for.clone().into();
         Some(DataHistory::Provenance(found.into()))
     }
@@ -251,7 +251,7 @@ impl World {
             unreadable,
             failed,
             ages: self.voted_at.iter().map(age).collect(),
-            checks: self.check_reports.clone().map(|it| (it, self.now / 1000)),
+            checks: Some((self.check_reports.clone(), self.now / 1000)),
         }
     }
 
@@ -322,7 +322,13 @@ impl World {
             self.machines[machine].fail_to_join();
             return Outcome::unavailable(error);
         }
+        let founds = held.is_none() && start.join.as_ref().is_some_and(|it| !it.existing);
         self.machines[machine].start(start, joining);
+        if let Some((_, state)) = self.machines[machine].running().filter(|_| founds) {
+            // As after a restore, the entry with which the member publishes its name is the origin of the log.
+            let own = state.peers().iter().filter(|peer| peer.id == state.id);
+            self.raft.founded(&Vec::from_iter(own.cloned()));
+        }
         Outcome::Ok
     }
 
@@ -348,9 +354,7 @@ impl World {
         };
         let state = MemberState::restored(&self.machines[machine].peer_url, plan, content);
         assert_eq!(state.cluster, plan.cluster_id(), "etcd derives the id in the plan");
-        if self.reads_provenance {
-            self.raft.founded(state.peers()); // their first entry is the origin of the new log
-        }
+        self.raft.founded(state.peers()); // their first entry is the origin of the new log
         self.machines[machine].dir_mut().restored.insert(digest.short(), state);
         let Outcome::Prepared { content, .. } = self.machines[machine].restored_content(digest)
         else {

@@ -1,5 +1,4 @@
-//! Runs a walkthrough: lines with commands, `----`, and the expected output. If `REWRITE=1` is set, the
-//! output is written to the file instead of being compared.
+//! Runs a walkthrough: blocks of commands, each followed by `----` and its transcript.
 
 use super::World;
 use protocol::{
@@ -9,11 +8,24 @@ use protocol::{
     time::Span,
 };
 use simulations::world::seats;
-use std::collections::BTreeMap;
+use std::{
+    env,
+    panic::{self, AssertUnwindSafe},
+};
 
-/// Runs a walkthrough and returns its text with the output of this run.
+/// Runs a walkthrough and returns its text with the transcripts of this run. With `LOG=1` it prints the whole log.
 pub(crate) fn replay(text: &str) -> String {
     let mut world = World::new();
+    let replayed = panic::catch_unwind(AssertUnwindSafe(|| run_blocks(&mut world, text)));
+    if env::var_os("LOG").is_some() {
+        eprintln!("{}\n{}", text.lines().next().unwrap_or_default(), world.log.timed());
+    }
+    replayed.unwrap_or_else(|failure| panic::resume_unwind(failure))
+}
+
+fn run_blocks(world: &mut World, text: &str) -> String {
+    let expects = |line: &str| line.trim_start_matches("quietly ").starts_with("expect ");
+    assert!(text.lines().any(expects), "the script has no `expect` that states what it shows");
     let mut out = String::new();
     for block in text.split("\n\n") {
         let block = block.trim_matches('\n');
@@ -33,9 +45,8 @@ pub(crate) fn replay(text: &str) -> String {
         for order in orders {
             world.run_command(order);
         }
-        let reply = world.reply();
         out.push_str("----\n");
-        out.push_str(&reply);
+        out.push_str(&world.log.end_block());
     }
     world.follow_advice();
     out
@@ -58,10 +69,8 @@ impl World {
             ("restore", how) => self.survivor_first = how == "survivor-first",
             ("pods", how) => self.signs_off = Some(how == "sign-off"),
             ("prepare", "off") => self.policy.prepares = false,
-            ("failure-period", "unset") => self.policy.confirms_early = true,
-            ("member-failure-period", "unset") => self.replaces_early = true,
-            ("provenance", "read") => self.reads_provenance = true,
-            ("checks", "on") => self.check_reports = Some(BTreeMap::new()),
+            ("failure-period", "set") => self.policy.confirms_early = false,
+            ("member-failure-period", "set") => self.replaces_early = false,
             ("pace", "fast") => self.policy.slows = false,
             ("exports", "no") => self.policy.exports = false,
             ("proven", "no") => self.policy.proven = false,
@@ -70,13 +79,6 @@ impl World {
             ("bootstrap", "no") => self.policy.bootstrap = false,
             _ => panic!("no such policy: {setting}"),
         }
-    }
-
-    fn reply(&mut self) -> String {
-        if self.lines.is_empty() {
-            return "ok\n".to_owned();
-        }
-        std::mem::take(&mut self.lines).into_iter().map(|line| line + "\n").collect()
     }
 }
 

@@ -58,7 +58,7 @@ impl World {
                 let tag = self.table.tag();
                 self.table.write_field(&ctrl.uid, &change, Some(&field), &tag);
             }
-            Err(why) => self.lines.push(format!("refused {}: {}", why.code.name(), why.text)),
+            Err(why) => self.show_reply("refused", &why),
         }
     }
 

@@ -3,6 +3,7 @@
 use super::{
     World,
     script::{number, seconds},
+    transcript::code_of,
 };
 use protocol::{
     cluster::Instance,
@@ -16,7 +17,6 @@ use protocol::{
 use simulations::world::{
     etcd::Entry,
     instant_raft::{self, InstantRaft},
-    machine::Machine,
 };
 
 const DISTURBANCES: &[&str] = &[
@@ -82,6 +82,7 @@ impl World {
     pub(super) fn run_command(&mut self, order: &str) {
         let words: Vec<&str> = order.split_whitespace().collect();
         let Some((verb, rest)) = words.split_first() else { return };
+        self.log.begin_command(order);
         match (*verb, rest) {
             ("quietly", _) => self.run_quietly(&rest.join(" ")),
             ("policy", _) => rest.iter().for_each(|setting| self.set_policy(setting)),
@@ -105,7 +106,6 @@ impl World {
             ("preview", [kind]) => self.show_preview(kind),
             ("records", []) => self.show_records(),
             ("explain", [name]) => self.explain(&self.leader_or(name)),
-            ("keeps-reporting", [name, code, span]) => self.keeps_reporting(name, code, span),
             ("expect", what) => self.expect(what),
             ("slow-data", [span]) => self.data_delay = seconds(span).0 / 2,
             ("slow-looks", [span]) => self.look_delay = seconds(span).0 / 2,
@@ -149,12 +149,6 @@ impl World {
         }
         self.raft();
         self.watch();
-    }
-
-    fn run_quietly(&mut self, order: &str) {
-        let before = self.lines.len();
-        self.run_command(order);
-        self.lines.truncate(before);
     }
 
     pub(super) fn machine(&self, name: &str) -> usize {
@@ -227,7 +221,7 @@ impl World {
             if matches!(verb, "break-saves" | "mend-saves") {
                 self.faults[machine].mute = verb == "break-saves";
             }
-            self.print(&name, &format!("!! {verb}"));
+            self.note(&name, &format!("!! {verb}"));
         }
         true
     }
@@ -312,7 +306,7 @@ impl World {
         assert!(self.agents.iter().all(|agent| agent.machine != machine), "one agent a machine");
         self.start_agent(machine);
         let instance = self.machines[machine].instance.0.clone();
-        self.print(&instance, "!! start-agent");
+        self.note(&instance, "!! start-agent");
     }
 
     fn write_keys(&mut self, count: u64) {
@@ -333,12 +327,12 @@ impl World {
             let names: Vec<String> =
                 self.agents.iter().map(|a| self.machines[a.machine].instance.0.clone()).collect();
             names.iter().for_each(|name| self.explain(name));
-            panic!("{}\nnever {what} within {span}", self.lines.join("\n"));
+            panic!("never {what} within {span}");
         }
-        self.print("", &format!("-- {what}"));
+        self.note("", &format!("-- {what}"));
     }
 
-    fn holds(&self, what: &str) -> bool {
+    pub(super) fn holds(&self, what: &str) -> bool {
         let records = self.records();
         let Some(ctrl) = &records.ctrl else { return false };
         let record = |name| records.seat(ctrl.seat_named(name).expect("a seat").id);
@@ -422,40 +416,10 @@ impl World {
         (0..self.machines.len()).filter(serves).count()
     }
 
-    fn expect(&mut self, what: &[&str]) {
-        match what {
-            ["lost", count] => {
-                let mut led = self.machines.iter().filter(|machine| machine.leader().is_some());
-                let member = led.find_map(Machine::running).expect("a member serves clients").1;
-                let keys = member.keys();
-                let lost = self.acked.iter().filter(|key| !keys.contains(key)).count() as u64;
-                assert_eq!(lost, number(count), "acknowledged writes lost");
-            }
-            ["plan-says", words @ ..] => {
-                let records = self.records();
-                let pin = records.ctrl.as_ref().and_then(|ctrl| ctrl.plan.as_ref());
-                let because = &pin.and_then(|pin| self.bucket.plan(pin)).expect("a plan").because;
-                assert!(because.contains(&words.join(" ")), "{because}");
-            }
-            ["vote-reads", "below", count, "in", time] => {
-                let before = self.vote_reads;
-                self.run(seconds(time), |_| false);
-                let reads = self.vote_reads - before;
-                assert!(reads < number(count), "the votes were read {reads} times");
-            }
-            ["holds", condition] => assert!(self.holds(condition), "{condition}"),
-            ["fails", condition] => assert!(!self.holds(condition), "{condition}"),
-            ["never", condition, "for", time] => {
-                assert!(!self.run(seconds(time), |world| world.holds(condition)), "{condition}");
-            }
-            _ => panic!("no such expectation: {what:?}"),
-        }
-    }
-
     fn show_records(&mut self) {
         let records = self.records();
-        let Some(ctrl) = &records.ctrl else { return self.lines.push("no ctrl".to_owned()) };
-        self.lines.push(format!(
+        let Some(ctrl) = &records.ctrl else { return self.show("no ctrl".to_owned()) };
+        self.show(format!(
             "ctrl {} inc {} attempt {} opened {} members {}",
             ctrl.phase.name(),
             ctrl.inc,
@@ -478,13 +442,13 @@ impl World {
                 ran.unwrap_or_default(),
                 fence.unwrap_or_default()
             );
-            self.lines.push(line);
+            self.show(line);
         }
     }
 
     fn show_seats(&mut self) {
         for seat in &self.records().ctrl.as_ref().expect("founded").seats {
-            self.lines.push(format!(
+            self.show(format!(
                 "seat {} {} {} {}",
                 seat.id, seat.name, seat.peer_url, seat.client_url
             ));
@@ -496,19 +460,8 @@ impl World {
         let agent = self.agents.iter().find(|agent| agent.machine == machine);
         let notes = agent.expect("an agent runs there").notes.clone();
         for Explanation { rule, reason, .. } in notes {
-            self.lines.push(format!("{name} {} [{rule}]: {}", reason.code.name(), reason.text));
+            self.show_with(format!("{name} {} [{rule}]", code_of(&reason)), &reason.text);
         }
-    }
-
-    /// Fails if a turn of this agent lacks the reason. Blind turns do not count, because no agent reports them.
-    fn keeps_reporting(&mut self, name: &str, code: &str, span: &str) {
-        let machine = self.machine(name);
-        let lacks = |world: &Self| {
-            let agents = world.agents.iter().filter(|agent| agent.machine == machine);
-            let mut codes = agents.flat_map(|agent| &agent.notes).map(|note| note.reason.code);
-            !codes.any(|it| it.name() == code || it == ReasonCode::Blind)
-        };
-        assert!(!self.run(seconds(span), lacks), "{name} lacks {code} at {} ms", self.now);
     }
 
     /// Sends an operator's command to the first agent that runs. `at=NAME` chooses another.

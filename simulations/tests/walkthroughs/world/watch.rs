@@ -1,9 +1,13 @@
-//! Prints what happens in a walkthrough, and checks the invariants after each event
+//! Logs what happens in a walkthrough, and checks the invariants after each event
 //! (`docs/protocol.md#invariants`). A violation fails the test.
 
-use super::World;
+use super::{
+    World,
+    transcript::{CLUSTER, Recorded, code_of},
+};
 use protocol::{
     cluster::{ClusterId, MemberId, quorum},
+    manifest::SnapshotTrigger,
     observation::AttemptId,
     registry::{
         Change, ClusterRecord, Evidence, Phase, RecordChange, Records, Row, SeatRecord,
@@ -23,18 +27,11 @@ pub(super) struct Watch {
     latest: (u64, Option<ClusterId>),
 }
 
-/// A line of output. Names, figures and the rule come first and stay the same. The sentence after the colon may change.
-fn line(name: &str, figures: &str, why: Option<&Explanation>) -> String {
-    let (code, rule) =
-        why.map(|it| (it.reason.code.name(), format!("[{}]", it.rule))).unwrap_or_default();
-    let words = [name, code, figures, &rule].into_iter().filter(|word| !word.is_empty());
-    let head = words.collect::<Vec<_>>().join(" ");
-    why.map_or_else(|| head.clone(), |it| format!("{head}: {}", it.reason.text))
-}
+/// Routine writes, whose moment and agent depend on the timers.
+const ROUTINE: [&str; 4] = ["acquire", "release", "save turn", "origin"];
 
 fn ctrl_figures(name: &str, after: &ClusterRecord, before: &Records) -> String {
     match name {
-        "acquire" => format!("epoch {}", after.lease.as_ref().map_or(0, |lease| lease.epoch)),
         "start fencing" => format!("attempt {}", after.attempt),
         "pace" => after.pace.name().to_owned(),
         "advance" => after.phase.name().to_owned(),
@@ -61,6 +58,27 @@ impl World {
         } else {
             machine.instance.0.clone()
         }
+    }
+
+    fn actor(&self, agent: usize, why: Option<&Explanation>) -> String {
+        if why.is_some_and(|it| it.rule == "lead") { CLUSTER.to_owned() } else { self.name(agent) }
+    }
+
+    /// Logs a step with its figures. The transcript has it only if it has an actor.
+    fn log_step(
+        &mut self,
+        agent: usize,
+        actor: Option<String>,
+        [name, figures]: [&str; 2],
+        why: Option<&Explanation>,
+    ) {
+        let (code, rule) =
+            why.map(|it| (code_of(&it.reason), format!("[{}]", it.rule))).unwrap_or_default();
+        let words = [name, &code, figures, &rule].into_iter().filter(|word| !word.is_empty());
+        let step = Vec::from_iter(words).join(" ");
+        let sentence = why.map(|it| format!(": {}", it.reason.text)).unwrap_or_default();
+        let text = format!("{} {step}{sentence}", self.name(agent));
+        self.log(text, actor.map_or(Recorded::Nothing, |actor| Recorded::Step { actor, step }));
     }
 
     /// Prints an effect that changes a machine, its etcd or the bucket.
@@ -122,25 +140,22 @@ impl World {
             ) => String::new(),
             _ => return,
         };
-        let who = self.name(agent);
-        self.print(&who, &line(effect.name(), &figures, why));
+        let is_routine = matches!(effect, Effect::Data(DataEffect::Save(save)) if save.reason == SnapshotTrigger::Timer);
+        let actor = (!is_routine).then(|| self.actor(agent, why));
+        self.log_step(agent, actor, [effect.name(), &figures], why);
     }
 
     pub(super) fn print_cancelled(&mut self, agent: usize, effect: &Effect) {
         let who = self.name(agent);
-        self.print(&who, &format!("{} cancelled", effect.name()));
+        self.note(&who, &format!("{} cancelled", effect.name()));
     }
 
     pub(super) fn print_reply(&mut self, reply: &CommandReply) {
-        let (answer, note) = match reply {
-            CommandReply::Accepted(note) => ("accepted", note),
-            CommandReply::Saved(manifest) => {
-                self.lines.push(format!("saved: {}", manifest.key()));
-                return;
-            }
-            CommandReply::Refused(note) => ("refused", note),
-        };
-        self.lines.push(format!("{answer} {}: {}", note.code.name(), note.text));
+        match reply {
+            CommandReply::Accepted(why) => self.show_reply("accepted", why),
+            CommandReply::Saved(manifest) => self.show_with("saved".into(), &manifest.key()),
+            CommandReply::Refused(why) => self.show_reply("refused", why),
+        }
     }
 
     /// Prints a write to the lock table that was applied, and checks it.
@@ -171,8 +186,12 @@ impl World {
                 String::new()
             }
         };
-        let who = self.name(agent);
-        self.print(&who, &line(change.name, &figures, why));
+        let actor = match &*change.record {
+            _ if ROUTINE.contains(&change.name) => None,
+            RecordChange::Ctrl { .. } => Some(CLUSTER.to_owned()),
+            RecordChange::Seat { .. } | RecordChange::Save { .. } => Some(self.actor(agent, why)),
+        };
+        self.log_step(agent, actor, [change.name, &figures], why);
     }
 
     fn slot_figures(&self, agent: usize, name: &str, after: &SeatRecord) -> String {
@@ -180,8 +199,8 @@ impl World {
             ("fence", Some(fence), _) => {
                 self.check_fence(agent, fence.kind, fence.inc, fence.attempt);
                 let machine = after.ran.as_ref().map_or("", |ran| &ran.instance.0);
-                let log = fence.log.as_ref().map(|log| format!(" log {}", log.last_index));
-                format!("{machine} {}{}", fence.kind.name(), log.unwrap_or_default())
+                let log = if fence.log.is_some() { " with log" } else { "" };
+                format!("{machine} {}{log}", fence.kind.name())
             }
             ("report", _, Some(restored)) if restored.started.is_some() => "runs".to_owned(),
             ("report", _, Some(restored)) if restored.failed => "failed".to_owned(),
@@ -203,7 +222,7 @@ impl World {
             }
         }
         for (who, line) in lines {
-            self.print(&who, &line);
+            self.note(&who, &line);
         }
         self.check_clusters();
     }
