@@ -179,7 +179,11 @@ const ENABLE_METADATA: &str = "; on an instance: aws ec2 modify-instance-metadat
                         --http-endpoint enabled --http-put-response-hop-limit 2";
 const LOGIN: &str = "; log in again: aws sso login";
 /// Parts of error texts, and the command that solves the problem.
-const REMEDIES: [(&str, &str); 5] = [
+const REMEDIES: [(&str, &str); 6] = [
+    (
+        "could not parse profile file",
+        "; correct the credentials or config file in ~/.aws, and save it as UTF-8 without a byte order mark",
+    ),
     ("could not communicate with IMDS", ENABLE_METADATA),
     ("IMDS is disabled or", ENABLE_METADATA),
     ("/.aws/sso/cache/", LOGIN),
@@ -197,7 +201,7 @@ pub(crate) fn to_store_error(error: &CredentialsError, doing: &str) -> StoreErro
     if matches!(error, CredentialsError::CredentialsNotLoaded(_)) {
         return StoreError::Forbidden(sentence(
             "no AWS credentials found; set AWS_PROFILE or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the \
-             instance a role",
+             instance a role. A file in ~/.aws counts only if it is UTF-8",
         ));
     }
     if matches!(error, CredentialsError::InvalidConfiguration(_)) {

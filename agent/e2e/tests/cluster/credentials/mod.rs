@@ -406,7 +406,7 @@ async fn white_space_around_credentials_does_no_harm() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_credentials_file_in_another_encoding_is_named() {
+async fn a_credentials_file_in_another_encoding_is_explained() {
     let stores = Stores::start().await;
     let text = "\u{feff}[default]\naws_access_key_id = file\naws_secret_access_key = file-secret\n";
     let env = stores.env("windows", &[("AWS_REGION", "eu-central-1".into())]);
@@ -415,6 +415,6 @@ async fn a_credentials_file_in_another_encoding_is_named() {
         let file = write(&stores.home("windows"), ".aws/credentials", "");
         fs::write(&file, bytes).expect("written");
         let (_, _, stderr) = run(&env, &["snapshot", "ls"]).await;
-        assert!(stderr.contains(&file) && stderr.contains("AWS credentials"), "{stderr}");
+        assert!(stderr.contains("~/.aws") && stderr.contains("UTF-8"), "{stderr}");
     }
 }
