@@ -1,5 +1,5 @@
-//! Faults that can be switched on in this crate, one at a time (`explore --mutants`). Each must be noticed by
-//! the explorer or the simulator; otherwise their checks prove nothing.
+//! Faults that can be switched on in this crate, one at a time. Each must be caught by the walkthrough or sub-model that
+//! `simulations/model/mutants.txt` names; otherwise their checks prove nothing.
 //!
 //! The code asks [`is`] at each place that a fault changes. The switch exists only with debug assertions. In
 //! a release build [`is`] is always `false`.
@@ -156,13 +156,7 @@ mutants! {
 #[cfg(debug_assertions)]
 static ACTIVE: core::sync::atomic::AtomicUsize = core::sync::atomic::AtomicUsize::new(usize::MAX);
 
-pub(crate) type DivergenceMutant = Mutant;
-
 impl Mutant {
-    pub(crate) fn is_on(self) -> bool {
-        is(self)
-    }
-
     /// The fault with this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|mutant| mutant.name() == name)

@@ -7,7 +7,7 @@ use crate::{
     change,
     cluster::{ClusterId, Instance, Member, MemberId, Seat, SeatId, blocking, quorum},
     manifest::Manifest,
-    mutant::DivergenceMutant,
+    mutant::{self, Mutant},
     observation::{EtcdStatus, MemberData, MemberHost},
     provenance::{LogSamples, Origin, Provenance},
     registry::{
@@ -219,11 +219,11 @@ impl<'a> SeatHistory<'a> {
         };
         if expected.map_or(found.member_id == ran.member_id, |id| id == found.cluster_id) {
             if self.has_other_log(ran, ran_here, data, found)
-                && !DivergenceMutant::OtherLogIgnored.is_on()
+                && !mutant::is(Mutant::OtherLogIgnored)
             {
                 return Some(Cause::OtherLog);
             }
-            let is_forced = self.is_forced(ran, found) && !DivergenceMutant::ForcingIgnored.is_on();
+            let is_forced = self.is_forced(ran, found) && !mutant::is(Mutant::ForcingIgnored);
             return is_forced
                 .then_some(Cause::Forced)
                 .or_else(|| found.is_below_a_snapshot.then_some(Cause::OtherLog));
@@ -405,7 +405,7 @@ impl<'a> SeatHistory<'a> {
     /// Whether other voters with the recorded ids but a different log have a quorum, or are needed for one. If the
     /// recorded member started, raft would overwrite one of the two histories.
     pub(crate) fn has_diverged_peers(self) -> bool {
-        if DivergenceMutant::DivergedPeersIgnored.is_on() {
+        if mutant::is(Mutant::DivergedPeersIgnored) {
             return false;
         }
         let others = || self.other_logs().filter(|(seat, _)| seat.id != self.seat_id);

@@ -2,7 +2,7 @@
 //!
 //! [`explore`] tries every order of events within stated bounds. [`simulate`] runs whole clusters with random
 //! faults, made of the parts in [`world`], which the walkthroughs and other tests use too. [`mutation_gate`] puts
-//! faults into the coordinator, which explorer and simulator have to notice.
+//! faults into the coordinator, which walkthroughs and sub-models have to notice.
 
 pub mod world;
 pub mod new_cluster;

@@ -1,123 +1,101 @@
-//! Checks that the explorer and the simulator notice faults in the coordinator: each
-//! [mutant](protocol::mutant) has to break an invariant that holds without it.
+//! Tests the checks: with each [mutant](protocol::mutant) switched on, the walkthrough or sub-model that `mutants.txt`
+//! names must break the invariant or the `expect` that is named there.
 //!
-//! The explorer's sub-models are tried first, then the simulator's seeds. Before both comes the place where
-//! the mutant was noticed last time, from `simulations/model/mutants.txt`. That only saves time.
+//! `explore --mutants` runs the sub-models, and the test `each_mutant_is_caught` the walkthroughs. Both fail if a mutant
+//! has no line. That they pass without a mutant is tested by `explore` and by the walkthroughs themselves.
 
-use crate::{
-    explore::{
-        self,
-        submodels::{self, SubModel},
-    },
-    simulate::{Options, Profile, Seed, run},
-};
 use protocol::mutant::Mutant;
-use sim_pace::Pace;
-use std::panic::catch_unwind;
+use std::{
+    any::Any,
+    fs,
+    panic::{self, UnwindSafe},
+};
 
-/// How a mutant was noticed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MutantFound {
-    /// The sub-model or the seed.
-    pub by: Layer,
-    /// After how many states or seeds.
-    pub after: u64,
-    /// The broken invariant.
-    pub broken: String,
+/// It is read at run time, so that a change needs no build.
+const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/mutants.txt");
+
+/// A line of `mutants.txt`.
+#[derive(Clone, Debug)]
+pub struct Catcher {
+    /// The fault.
+    pub mutant: Mutant,
+    /// The path of a walkthrough, or the name of a sub-model.
+    pub place: String,
+    /// Words from the message of the invariant or `expect` that must fail.
+    check: String,
 }
 
-/// Where a mutant is tried.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layer {
-    /// A sub-model of the explorer.
-    Explore(&'static str),
-    /// A seed of the simulator.
-    Simulate(u64),
-    /// A seed of the profile `default`.
-    SimulateDefault(u64),
+/// Reads `mutants.txt`.
+///
+/// # Errors
+///
+/// If it has a bad line, or none for a mutant.
+pub fn catchers() -> Result<Vec<Catcher>, String> {
+    let table = fs::read_to_string(TABLE).map_err(|error| error.to_string());
+    table.and_then(|table| parse(&table)).map_err(|error| format!("{TABLE}: {error}"))
 }
 
-/// How long faults happen in a seed, in minutes.
-pub const MINUTES: u64 = 10;
-
-/// How many states of a sub-model are tried for one mutant.
-const STATES: u64 = 200_000;
-
-/// Where each mutant was noticed last time.
-const KNOWN: &str = include_str!("../mutants.txt");
-
-/// The options of one seed: three, four or five members.
-pub fn options(seed: u64) -> Options {
-    Options::drawn(seed, Options::seats(seed), Pace::Quick, MINUTES)
-}
-
-/// Searches for an invariant that `mutant` breaks: where it was noticed last time, in every sub-model, and
-/// then in `seeds` seeds.
-pub fn attack(mutant: Mutant, seeds: u64) -> Option<MutantFound> {
-    if let Some(kill) = known(mutant.name()).and_then(|layer| notices(mutant, layer)) {
-        return Some(kill);
-    }
-    let models = submodels::ALL.iter().filter(|sub| !sub.breaks).map(|sub| sub.name);
-    let found = models.map(Layer::Explore).find_map(|layer| notices(mutant, layer));
-    found.or_else(|| {
-        (0..seeds).find_map(|seed| {
-            let kill = notices(mutant, Layer::Simulate(seed))?;
-            Some(MutantFound { after: seed + 1, ..kill })
-        })
-    })
-}
-
-/// Where `mutants.txt` says that the mutant was noticed. A line is `NAME explore SUB-MODEL` or `NAME simulate
-/// SEED`, followed by `default` for a mutant that is tried in that profile.
-fn known(mutant: &str) -> Option<Layer> {
-    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
-    KNOWN.lines().map(words).find_map(|words| match words.as_slice() {
-        [name, "explore", model] if *name == mutant => Some(Layer::Explore(model)),
-        [name, "simulate", seed] if *name == mutant => Some(Layer::Simulate(seed.parse().ok()?)),
-        [name, "simulate", seed, "default"] if *name == mutant => {
-            Some(Layer::SimulateDefault(seed.parse().ok()?))
-        }
-        _ => None,
-    })
-}
-
-fn notices(mutant: Mutant, layer: Layer) -> Option<MutantFound> {
-    // With short timers even the slow pace reads the records before they are too old.
-    let pace = if mutant == Mutant::OldRecordUsed { Pace::Production } else { Pace::Quick };
-    Mutant::switch(Some(mutant));
-    let attacked = check(layer, pace);
-    Mutant::switch(None);
-    let (broken, after) = attacked?;
-    // an invariant that breaks without the mutant too shows nothing
-    check(layer, pace).is_none().then_some(MutantFound { by: layer, after, broken })
-}
-
-/// The broken invariant, and after how many states or seeds.
-fn check(layer: Layer, pace: Pace) -> Option<(String, u64)> {
-    match layer {
-        Layer::Simulate(seed) => {
-            let options = Options::drawn(seed, Options::seats(seed), pace, MINUTES);
-            Some((run::run(options, false).broken?, 1))
-        }
-        Layer::SimulateDefault(number) => {
-            let seed = Seed::new(number, Some(Profile::Default));
-            let options = seed.options(seed.seats(), pace, MINUTES);
-            Some((run::run_in(Some(Profile::Default), options, false).broken?, 1))
-        }
-        Layer::Explore(name) => {
-            let sub = submodels::all(3).find(|sub| sub.name == name)?;
-            catch_unwind(|| explored(&sub)).unwrap_or_else(|_| Some(("an assertion".into(), 0)))
-        }
-    }
-}
-
-fn explored(sub: &SubModel) -> Option<(String, u64)> {
-    let report = explore::run(sub, Some(STATES));
-    let unshown = || format!("never reaches {:?}", report.unseen);
-    let broken = match &report.violation {
-        Some((name, _)) => (*name).to_owned(),
-        None if report.exhausted && !report.unseen.is_empty() => unshown(),
-        None => return None,
+fn parse(table: &str) -> Result<Vec<Catcher>, String> {
+    let catcher = |line: &str| {
+        let mut words = line.split_whitespace();
+        let (mutant, place) = (Mutant::named(words.next()?)?, words.next()?.to_owned());
+        let check = Vec::from_iter(words).join(" ");
+        (!check.is_empty()).then_some(Catcher { mutant, place, check })
     };
-    Some((broken, report.unique))
+    let lines = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let catchers: Vec<Catcher> = lines
+        .map(|line| catcher(line).ok_or_else(|| format!("`{line}` is not MUTANT PLACE CHECK")))
+        .collect::<Result<_, _>>()?;
+    let missing = Mutant::ALL.iter().filter(|it| catchers.iter().all(|line| line.mutant != **it));
+    let missing = Vec::from_iter(missing.map(|it| it.name())).join(", ");
+    if missing.is_empty() { Ok(catchers) } else { Err(format!("no line names {missing}")) }
+}
+
+impl Catcher {
+    /// Whether the place is a walkthrough, and not a sub-model.
+    pub fn is_walkthrough(&self) -> bool {
+        self.place.contains('/')
+    }
+
+    /// Runs the place with the mutant. `run` returns its first failure, or panics with it.
+    ///
+    /// # Errors
+    ///
+    /// If nothing fails, or something else than the check.
+    pub fn catch(&self, run: impl FnOnce() -> Option<String> + UnwindSafe) -> Result<(), String> {
+        let Self { mutant, place, check } = self;
+        let instead = match failure_with(*mutant, run) {
+            Some(failure) if has_words(&failure, check) => return Ok(()),
+            Some(failure) => format!("fails with: {failure}"),
+            None => "passes".to_owned(),
+        };
+        Err(format!("{}: {place} must fail with `{check}`, but {instead}", mutant.name()))
+    }
+}
+
+/// Whether the text has these words. `S1` does not match `S14`.
+fn has_words(text: &str, words: &str) -> bool {
+    let ends_a_word = |at: usize| !text[at..].starts_with(char::is_alphanumeric);
+    text.match_indices(words).any(|(at, _)| ends_a_word(at + words.len()))
+}
+
+/// The failure that `run` returns or panics with while the mutant is on. The mutant is on for the whole process, so
+/// nothing else may run meanwhile.
+pub fn failure_with(
+    mutant: Mutant,
+    run: impl FnOnce() -> Option<String> + UnwindSafe,
+) -> Option<String> {
+    let hook = panic::take_hook();
+    panic::set_hook(Box::new(|_| {}));
+    Mutant::switch(Some(mutant));
+    let outcome = panic::catch_unwind(run);
+    Mutant::switch(None);
+    panic::set_hook(hook);
+    outcome.unwrap_or_else(|panic| Some(panic_message(&*panic).to_owned()))
+}
+
+/// The text of a panic.
+pub fn panic_message(payload: &(dyn Any + Send)) -> &str {
+    let message = payload.downcast_ref::<String>().map(String::as_str);
+    message.or_else(|| payload.downcast_ref().copied()).unwrap_or("it panicked")
 }

@@ -3,28 +3,26 @@
 
 use clap::ValueEnum as _;
 use protocol::lock::LockKind;
-use sim_model::{
-    mutation_gate,
-    simulate::{Options, Profile, Seed, run, shrink::shrink},
-};
+use sim_model::simulate::{Options, Profile, Seed, run, shrink::shrink};
 use sim_pace::Pace;
 use std::collections::BTreeMap;
 
 /// Seeds that failed once, each with a sentence.
 const SEEDS: &str = include_str!("seeds.txt");
 
+/// Ten minutes of faults, with three, four or five members.
+fn drawn(seed: u64) -> Options {
+    Options::drawn(seed, Options::seats(seed), Pace::Quick, 10)
+}
+
 #[test]
 fn the_same_seed_is_the_same_story() {
     for seed in [1, 7, 12] {
-        let (one, other) = (
-            run::run(mutation_gate::options(seed), false),
-            run::run(mutation_gate::options(seed), true),
-        );
+        let (one, other) = (run::run(drawn(seed), false), run::run(drawn(seed), true));
         assert_eq!((one.trace, one.events), (other.trace, other.events), "seed {seed}");
         assert!(one.events > 10_000, "seed {seed} is a story");
     }
-    let traces: Vec<u64> =
-        [1, 7].map(|seed| run::run(mutation_gate::options(seed), false).trace).into();
+    let traces: Vec<u64> = [1, 7].map(|seed| run::run(drawn(seed), false).trace).into();
     assert_ne!(traces[0], traces[1]);
 }
 
@@ -87,7 +85,7 @@ fn seeds_that_failed_once_hold() {
 fn seeds_hold_and_reach_what_matters() {
     let mut seen: BTreeMap<&'static str, u64> = BTreeMap::new();
     for seed in 1_000_000..1_000_000 + 60 {
-        let verdict = run::run(mutation_gate::options(seed), false);
+        let verdict = run::run(drawn(seed), false);
         assert_eq!(verdict.broken, None, "simulate --seed {seed} tells it");
         for (what, count) in verdict.witness.0 {
             *seen.entry(what).or_default() += count;
@@ -129,8 +127,8 @@ fn a_failing_run_shrinks_to_less() {
         return;
     }
     Mutant::switch(Some(Mutant::UnmarkUnasked));
-    let fails = |seed: &u64| run::run(mutation_gate::options(*seed), false).broken.is_some();
-    let whole = mutation_gate::options((0..20).find(fails).expect("the mutant is noticed"));
+    let fails = |seed: &u64| run::run(drawn(*seed), false).broken.is_some();
+    let whole = drawn((0..20).find(fails).expect("the mutant is noticed"));
     let less = shrink(whole.clone());
     assert!(less.faults.len() < whole.faults.len(), "{} faults are left", less.faults.len());
     let same = |options| run::run(options, false).invariant().map(ToOwned::to_owned);

@@ -2,6 +2,7 @@
 //! `world/` checks the invariants after each event.
 //!
 //! `WALKTHROUGH=TEXT` runs only those whose path contains TEXT. `REWRITE=1` writes the new output to the files.
+//! `MUTANT=NAME` lists those that fail with that mutant, instead of testing all mutants.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -10,12 +11,27 @@
 
 mod world;
 
-use std::{env, fs, num::NonZero, panic, path::Path, sync::Mutex, thread};
+use protocol::mutant::Mutant;
+use sim_model::mutation_gate::{self, panic_message};
+use std::{
+    env, fs,
+    num::NonZero,
+    panic,
+    path::Path,
+    sync::{Mutex, MutexGuard, PoisonError},
+    thread,
+};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/walkthroughs");
 
-/// The paths of all walkthroughs below [`ROOT`].
-fn walkthroughs() -> Vec<String> {
+/// A mutant is switched on for the whole process, so the tests take turns.
+fn lock_mutant_switch() -> MutexGuard<'static, ()> {
+    static SWITCH: Mutex<()> = Mutex::new(());
+    SWITCH.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The sorted paths of the walkthroughs below [`ROOT`] that `WALKTHROUGH` selects.
+fn chosen_walkthroughs() -> Vec<String> {
     let names = |folder: &Path| -> Vec<String> {
         let entries = fs::read_dir(folder)
             .unwrap_or_else(|error| panic!("{} can't be listed: {error}", folder.display()));
@@ -28,17 +44,20 @@ fn walkthroughs() -> Vec<String> {
         let names = names(&root.join(&topic)).into_iter();
         names.map(move |name| format!("{topic}/{name}"))
     });
-    files.filter(|path| path.ends_with(".txt")).collect()
+    let text = env::var("WALKTHROUGH").unwrap_or_default();
+    let mut paths =
+        Vec::from_iter(files.filter(|path| path.ends_with(".txt") && path.contains(&text)));
+    assert!(!paths.is_empty(), "no path below {ROOT} contains `{text}`");
+    paths.sort();
+    paths
 }
 
 /// Replays a walkthrough. The error says how its output differs, or which check failed.
 fn run(path: &str) -> Result<(), String> {
     let file = Path::new(ROOT).join(path);
     let recorded = fs::read_to_string(&file).map_err(|error| error.to_string())?;
-    let output = panic::catch_unwind(|| world::script::replay(&recorded)).map_err(|payload| {
-        let message = payload.downcast_ref::<String>().map(String::as_str);
-        message.or_else(|| payload.downcast_ref().copied()).unwrap_or("it panicked").to_owned()
-    })?;
+    let output = panic::catch_unwind(|| world::script::replay(&recorded))
+        .map_err(|payload| panic_message(&*payload).to_owned())?;
     if env::var_os("REWRITE").is_some() {
         return fs::write(&file, &output).map_err(|error| error.to_string());
     }
@@ -58,13 +77,8 @@ fn difference(recorded: &str, output: &str) -> String {
 
 #[test]
 fn walkthroughs_give_the_recorded_output() {
-    let text = env::var("WALKTHROUGH").unwrap_or_default();
-    let mut paths = walkthroughs();
-    paths.retain(|path| path.contains(&text));
-    assert!(!paths.is_empty(), "no path below {ROOT} contains `{text}`");
-    paths.sort();
-
-    let (queue, failures) = (Mutex::new(paths.into_iter()), Mutex::new(Vec::new()));
+    let _switch = lock_mutant_switch();
+    let (queue, failures) = (Mutex::new(chosen_walkthroughs().into_iter()), Mutex::new(Vec::new()));
     let work = || loop {
         let Some(path) = queue.lock().expect("no thread panics").next() else { return };
         if let Err(failure) = run(&path) {
@@ -83,5 +97,35 @@ fn walkthroughs_give_the_recorded_output() {
         "{} walkthroughs fail; REWRITE=1 writes the new output to their files\n\n{}",
         failures.len(),
         failures.join("\n\n")
+    );
+}
+
+/// Runs a walkthrough with a mutant. It fails by a panic.
+fn attack(path: &str) -> Option<String> {
+    let text = fs::read_to_string(Path::new(ROOT).join(path)).expect("the walkthrough can be read");
+    world::script::replay_loosely(&text);
+    None
+}
+
+#[test]
+fn each_mutant_is_caught() {
+    let _switch = lock_mutant_switch();
+    if let Ok(name) = env::var("MUTANT") {
+        let mutant = Mutant::named(&name).expect("there is such a mutant");
+        for path in chosen_walkthroughs() {
+            if let Some(failure) = mutation_gate::failure_with(mutant, || attack(&path)) {
+                eprintln!("{path}: {failure}");
+            }
+        }
+        return;
+    }
+    let text = env::var("WALKTHROUGH").unwrap_or_default();
+    let catchers = mutation_gate::catchers().unwrap_or_else(|error| panic!("{error}"));
+    let chosen = catchers.iter().filter(|it| it.is_walkthrough() && it.place.contains(&text));
+    let survivors = Vec::from_iter(chosen.filter_map(|it| it.catch(|| attack(&it.place)).err()));
+    assert!(
+        survivors.is_empty(),
+        "mutants survive; docs/internals/testing.md says what to do\n\n{}",
+        survivors.join("\n")
     );
 }

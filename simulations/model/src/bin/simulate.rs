@@ -62,7 +62,7 @@ struct Arguments {
     /// Don't remove faults from a failing seed.
     #[arg(long)]
     whole: bool,
-    /// Put this fault into the coordinator first. `explore --mutants` lists the names.
+    /// Put this fault into the coordinator first. `protocol/src/mutant.rs` has the names.
     #[arg(long, value_name = "NAME")]
     mutant: Option<String>,
 }
@@ -90,7 +90,7 @@ fn switch_to(mutant: &str) -> Result<(), String> {
     use protocol::mutant::Mutant;
     Mutant::named(mutant)
         .map(|it| Mutant::switch(Some(it)))
-        .ok_or_else(|| format!("there is no mutant {mutant}; `explore --mutants` lists them"))
+        .ok_or_else(|| format!("there is no mutant {mutant}; protocol/src/mutant.rs has the names"))
 }
 
 #[cfg(not(debug_assertions))]

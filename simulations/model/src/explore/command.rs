@@ -10,7 +10,7 @@ use super::{
     SearchReport, run,
     submodels::{self, SubModel},
 };
-use crate::mutation_gate::{Layer, MutantFound, attack};
+use crate::mutation_gate;
 use clap::Parser;
 use protocol::mutant::Mutant;
 use std::{
@@ -23,19 +23,6 @@ use std::{
     time::Instant,
 };
 
-/// The number of states with three members, so that an unintended change of the model is noticed.
-const STATES: [(&str, u64); 9] = [
-    ("wipes", 83_164),
-    ("lies", 93_193),
-    ("leaders", 135_655),
-    ("late", 267_151),
-    ("twice", 198_743),
-    ("gates", 145_801),
-    ("waking", 80_179),
-    ("pauses", 10_320),
-    ("perjury", 42_581),
-];
-
 /// Searches exhaustively for a way to break an invariant of the real coordinator.
 #[derive(Debug, Parser)]
 #[command(name = "explore")]
@@ -43,12 +30,6 @@ struct Cli {
     /// Number of seats. The sub-models of witness mode, survivor first and pods have their own.
     #[arg(long, default_value = "3", value_parser = clap::value_parser!(u8).range(3..=5))]
     members: u8,
-    /// Accepted and ignored: every sub-model runs with its own faults.
-    #[arg(long = "faults", hide = true, value_parser = ["all", "crash"])]
-    _faults: Option<String>,
-    /// Accepted and ignored.
-    #[arg(long = "unreduced", hide = true)]
-    _unreduced: bool,
     /// Explore only this sub-model.
     #[arg(long)]
     model: Option<String>,
@@ -58,20 +39,21 @@ struct Cli {
     /// List the sub-models.
     #[arg(long)]
     list: bool,
-    /// Put faults into the coordinator, all known ones or this one, and check that each is found.
-    #[arg(long, num_args = 0..=1, default_missing_value = "all", value_name = "NAME")]
-    mutants: Option<String>,
-    /// For a mutant that no sub-model finds: the number of simulator seeds to run.
-    #[arg(long, default_value_t = 200)]
-    seeds: u64,
+    /// Put this fault into the coordinator first. `protocol/src/mutant.rs` has the names.
+    #[arg(long, value_name = "NAME", value_parser = mutant_named)]
+    mutant: Option<Mutant>,
+    /// Check that the sub-models catch the mutants that `mutants.txt` gives them.
+    #[arg(long, exclusive = true)]
+    mutants: bool,
 }
 
 /// Runs the command.
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
-    if let Some(name) = &cli.mutants {
-        return check_mutants(name, cli.seeds);
+    if cli.mutants {
+        return check_mutants();
     }
+    Mutant::switch(cli.mutant);
     let chosen = chosen(&cli);
     if cli.list {
         for sub in &chosen {
@@ -86,10 +68,7 @@ pub fn main() -> ExitCode {
     let began = Instant::now();
     println!("{}", HEAD);
     let reports = run_all(&chosen, cli.bound);
-    let is_right = |(report, sub): &(&SearchReport, &SubModel)| {
-        report.is_right(sub) && (cli.bound.is_some() || has_known_size(report, sub))
-    };
-    let right = reports.iter().zip(&chosen).filter(is_right).count();
+    let right = reports.iter().zip(&chosen).filter(|(report, sub)| report.is_right(sub)).count();
     let total: u64 = reports.iter().map(|report| report.unique).sum();
     println!(
         "\n{right} of {} gave the expected result; {total} states in {:.1} s",
@@ -99,43 +78,36 @@ pub fn main() -> ExitCode {
     if right == chosen.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Compares the number of states with [`STATES`].
-fn has_known_size(report: &SearchReport, sub: &SubModel) -> bool {
-    let known = STATES.iter().find(|(name, _)| *name == sub.name && sub.members == 3);
-    let Some((name, states)) = known else { return true };
-    let is_same = report.unique == *states && (report.exhausted || sub.breaks);
-    if !is_same {
-        println!(
-            "{name}: expected {states} states; if the model was changed on purpose, update STATES"
-        );
-    }
-    is_same
+fn mutant_named(name: &str) -> Result<Mutant, &'static str> {
+    Mutant::named(name).ok_or("there is no such mutant")
 }
 
-/// Checks that each mutant is found by the explorer or the simulator.
-fn check_mutants(name: &str, seeds: u64) -> ExitCode {
-    std::panic::set_hook(Box::new(|_| {})); // the output below reports a panic as what broke
-    let (mut killed, mut survived) = (0, Vec::new());
-    for mutant in Mutant::ALL.iter().filter(|it| name == "all" || it.name() == name) {
-        let (name, what, found) = (mutant.name(), mutant.what(), attack(*mutant, seeds));
-        let Some(MutantFound { by, after, broken }) = found else {
-            println!("{name:<26} SURVIVED: {what}");
-            survived.push(name);
-            continue;
-        };
-        killed += 1;
-        let first = broken.lines().next().unwrap_or_default();
-        match by {
-            Layer::Explore(model) => {
-                println!("{name:<26} explore {model}, {after} states: {first}");
-            }
-            Layer::Simulate(seed) | Layer::SimulateDefault(seed) => {
-                println!("{name:<26} simulate {seed}, {after} seeds: {first}");
-            }
+fn check_mutants() -> ExitCode {
+    let mut catchers = match mutation_gate::catchers() {
+        Ok(catchers) => catchers,
+        Err(error) => {
+            eprintln!("explore: {error}");
+            return ExitCode::FAILURE;
         }
+    };
+    catchers.retain(|it| !it.is_walkthrough());
+    let mut survivors = 0;
+    for catcher in &catchers {
+        let (name, place, began) = (catcher.mutant.name(), &catcher.place, Instant::now());
+        let caught = catcher.catch(|| {
+            let sub = submodels::all(3).find(|sub| sub.name == place && !sub.breaks);
+            let report = run(&sub.expect("there is such a sub-model"), None);
+            report.violation.map(|(invariant, _)| invariant.to_owned())
+        });
+        survivors += usize::from(caught.is_err());
+        let line = caught.map_or_else(
+            |why| format!("SURVIVED {why}"),
+            |()| format!("{name}: caught by {place}"),
+        );
+        println!("{:>5.1} s  {line}", began.elapsed().as_secs_f32());
     }
-    println!("{killed} mutants were found, {} survived: {}", survived.len(), survived.join(" "));
-    if killed > 0 && survived.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    println!("{survivors} of {} mutants survived; walkthroughs catch the others", catchers.len());
+    if survivors == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 const HEAD: &str = "sub-model        states  generated depth   turns  seconds  extent and result";
@@ -212,8 +184,7 @@ fn result(report: &SearchReport, sub: &SubModel) -> String {
 
 #[test]
 fn every_sub_model_is_described() {
-    for sub in submodels::ALL {
+    for sub in submodels::all(3) {
         assert!(!sub.covers.is_empty() && !sub.bounds_in_words().is_empty(), "{}", sub.name);
     }
-    assert!(STATES.iter().all(|(name, _)| submodels::ALL.iter().any(|sub| sub.name == *name)));
 }

@@ -139,7 +139,7 @@ impl Options {
     }
 
     /// Without a profile the period is set in most of the first thousand seeds, and beside a second cluster, so that these
-    /// still find the rare mutants for which `mutants.txt` names them.
+    /// remain the runs that `seeds.txt` names.
     pub(super) fn confirms_early_in(&self, profile: Option<Profile>) -> bool {
         let is_named = (self.seed < 1000 && self.seed % 10 != 9) || has_second_cluster(self.seed);
         !self.is_plain() && (profile.is_some() || !is_named)

@@ -1,7 +1,7 @@
 //! What a seed stands for: its number gives the random draws, and its profile gives the agents' mode.
 //!
-//! A seed without a profile takes the mode from the range in which its number lies. Such seeds are named in `seeds.txt`
-//! and `mutants.txt`, and must remain the same runs. So whatever is added to the simulator asks [`Seed::has_profile`].
+//! A seed without a profile takes the mode from the range in which its number lies. Such seeds are named in `seeds.txt`,
+//! and must remain the same runs. So whatever is added to the simulator asks [`Seed::has_profile`].
 
 use std::fmt;
 

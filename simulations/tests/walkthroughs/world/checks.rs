@@ -1,4 +1,4 @@
-//! Answers the agents' checks, and prints what they then promise. Only a full disk and a cut link fail a check.
+//! Answers the agents' checks, and prints what they then promise. Only a full disk, a cut link and `damage object` fail a check.
 
 use super::{QueuedEvent, World};
 use protocol::{
@@ -52,7 +52,14 @@ impl World {
             CheckKind::Links => {
                 CheckResult::Links(check.peers().iter().map(|(id, url)| (*id, port(url))).collect())
             }
-            _ => CheckResult::Passed,
+            _ => match check.snapshots().find(|key| self.without_data.contains(*key)) {
+                Some(key) => CheckResult::Failed(
+                    Fault::Damaged,
+                    Some(key.into()),
+                    "its data is missing".into(),
+                ),
+                None => CheckResult::Passed,
+            },
         };
         self.handle(index, Event::Checks(CheckInput::Ended(check, result)));
     }

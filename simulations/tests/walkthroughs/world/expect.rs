@@ -35,6 +35,9 @@ impl World {
             ["never", condition, "for", time] => {
                 !self.run(seconds(time), |world| world.holds(condition))
             }
+            ["always", condition, "for", time] => {
+                !self.run(seconds(time), |world| !world.holds(condition))
+            }
             ["always", name, "says", code, "for", time] => {
                 !self.run(seconds(time), |world| !world.says(name, code))
             }

@@ -30,15 +30,17 @@ impl World {
 
     /// Damages the data of the newest snapshot (`snapshot`), of the committed one (`source`) or of all (`snapshots`),
     /// deletes all plans (`plan`) or everything in the bucket (`bucket`), puts other files in the place of votes
-    /// (`votes`), or makes etcd refuse copies of members (`logs`).
+    /// (`votes`), or makes etcd refuse copies of members (`logs`). `object` deletes the data of the newest snapshot,
+    /// which the agents' checks notice.
     pub(super) fn damage(&mut self, what: &str) {
         match what {
-            "snapshot" => {
+            "snapshot" | "object" => {
                 let inc = self.records().ctrl.as_ref().map_or(0, |ctrl| ctrl.inc.max(1));
                 let all = (1..=inc).flat_map(|inc| self.snapshots(inc));
                 let newest = all.max_by_key(|manifest| (manifest.inc, manifest.revision));
-                let sha256 = newest.expect("a snapshot was taken").sha256;
-                let content = self.bucket.contents.get_mut(&sha256);
+                let newest = newest.expect("a snapshot was taken");
+                self.without_data.extend((what == "object").then(|| newest.key()));
+                let content = self.bucket.contents.get_mut(&newest.sha256);
                 content.expect("data of a manifest").sound = false;
             }
             "source" => {
@@ -47,7 +49,11 @@ impl World {
                 let content = self.bucket.contents.get_mut(&source.expect("a restore").sha256);
                 content.expect("data of a source").sound = false;
             }
-            "manifest" => self.bucket.delete_newest_manifest(),
+            "manifest" => {
+                let inc = self.records().ctrl.as_ref().map_or(0, |ctrl| ctrl.inc);
+                self.deleted_manifest = self.snapshots(inc).pop();
+                self.bucket.delete_newest_manifest();
+            }
             "snapshots" => self.bucket.contents.values_mut().for_each(|it| it.sound = false),
             "plan" => self.bucket.delete_plans(),
             "votes" => {
@@ -101,6 +107,13 @@ impl World {
     pub(super) fn repair_snapshots(&mut self) {
         self.bucket.contents.values_mut().for_each(|content| content.sound = true);
         self.note("", "!! mend snapshots");
+    }
+
+    /// Puts back what `damage manifest` has deleted.
+    pub(super) fn put_manifest_back(&mut self) {
+        let manifest = self.deleted_manifest.take().expect("a manifest was deleted");
+        let content = self.bucket.contents[&manifest.sha256].clone();
+        self.bucket.put_snapshot(self.now, &manifest, content);
     }
 
     /// These machines run etcd, and have no agents yet.

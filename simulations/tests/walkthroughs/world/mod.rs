@@ -11,6 +11,7 @@ mod backups;
 mod checks;
 mod expect;
 mod gates;
+mod late_writes;
 mod machines;
 mod manual;
 mod new_cluster;
@@ -25,12 +26,14 @@ mod transcript;
 mod verbs;
 mod watch;
 
+use late_writes::LateWrite;
 use machines::Faults;
 use protocol::{
     checks::{Check, CheckReport, NodeKeys},
     cluster::{ClusterId, SeatId},
     coordinator::{Coordinator, Policy},
     limits::Timers,
+    manifest::Manifest,
     observation::{Alarm, ProbeResult},
     registry::ClusterRecord,
     time::{Moment, Span},
@@ -68,6 +71,8 @@ struct Agent {
     notes: Vec<Explanation>,
     /// The cluster record that it read last, for the checks.
     read: Option<ClusterRecord>,
+    /// When it asked for that record, by its own clock.
+    read_asked: Moment,
     /// Neither the lock table nor the bucket answers this agent.
     cut: bool,
     saw_quorum: bool,
@@ -139,6 +144,14 @@ pub(crate) struct World {
     /// The clusters that operators have started without the gate since the last commit.
     started_manually: BTreeSet<ClusterId>,
     acked: Vec<u64>,
+    /// The highest revision of an acknowledged write.
+    acked_revision: u64,
+    late_write: LateWrite,
+    /// The manifests whose data was deleted from the bucket.
+    without_data: BTreeSet<String>,
+    deleted_manifest: Option<Manifest>,
+    /// A `run until` that fails does not fail the walkthrough.
+    may_stray: bool,
     log: transcript::Log,
     watch: watch::Watch,
 }
@@ -182,6 +195,11 @@ impl World {
             signs_off: None,
             started_manually: BTreeSet::new(),
             acked: Vec::new(),
+            acked_revision: 0,
+            late_write: LateWrite::None,
+            without_data: BTreeSet::new(),
+            deleted_manifest: None,
+            may_stray: false,
             log: transcript::Log::default(),
             watch: watch::Watch::default(),
         }
@@ -224,6 +242,7 @@ impl World {
             wake_at: self.now,
             notes: Vec::new(),
             read: None,
+            read_asked: Moment::default(),
             cut: false,
             saw_quorum: false,
             cancelled: Vec::new(),
@@ -275,7 +294,7 @@ impl World {
             QueuedEvent::Answer { lane, asked, outcome } => {
                 let agent = &mut self.agents[index];
                 if let Outcome::Records(records, _) = &*outcome {
-                    agent.read = records.ctrl.clone();
+                    (agent.read, agent.read_asked) = (records.ctrl.clone(), asked);
                 }
                 if let Outcome::Observed(look, _) = &*outcome {
                     agent.saw_quorum =
@@ -302,6 +321,7 @@ impl World {
         self.begin_checks(index);
         for RequestedEffect { effect, why, .. } in turn.effects {
             self.check_fence_marker(index, &effect);
+            self.check_age_of_records(index, now, &effect);
             let lane = effect.lane();
             self.vote_reads += u64::from(lane == Lane::Votes);
             let effect = Box::new(effect);

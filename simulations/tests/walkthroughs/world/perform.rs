@@ -45,6 +45,9 @@ impl World {
         {
             return Outcome::unavailable("the table does not answer");
         }
+        if self.delay_write(agent, &effect) {
+            return Outcome::Written(WriteOutcome::Unknown);
+        }
         if (cut || self.s3_cut) && stores::needs_bucket(&effect) {
             return Outcome::unavailable("the bucket does not answer");
         }
@@ -68,7 +71,12 @@ impl World {
     }
 
     /// Performs an effect if the stores answer and the disk has space.
-    fn execute(&mut self, agent: usize, effect: Effect, why: Option<&Explanation>) -> Outcome {
+    pub(super) fn execute(
+        &mut self,
+        agent: usize,
+        effect: Effect,
+        why: Option<&Explanation>,
+    ) -> Outcome {
         let uid = self.agents[agent].core.uid().unwrap_or_default().to_owned();
         let machine = self.agents[agent].machine;
         let has_other_prefix = self.faults[machine].has_other_prefix;

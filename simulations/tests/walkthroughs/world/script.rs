@@ -15,7 +15,16 @@ use std::{
 
 /// Runs a walkthrough and returns its text with the transcripts of this run. With `LOG=1` it prints the whole log.
 pub(crate) fn replay(text: &str) -> String {
-    let mut world = World::new();
+    replay_in(World::new(), text)
+}
+
+/// Runs a walkthrough for its invariants and `expect`s alone. It goes on after a `run until` that fails, because that shows
+/// no harm yet, only that the run has taken another way.
+pub(crate) fn replay_loosely(text: &str) {
+    replay_in(World { may_stray: true, ..World::new() }, text);
+}
+
+fn replay_in(mut world: World, text: &str) -> String {
     let replayed = panic::catch_unwind(AssertUnwindSafe(|| run_blocks(&mut world, text)));
     if env::var_os("LOG").is_some() {
         eprintln!("{}\n{}", text.lines().next().unwrap_or_default(), world.log.timed());

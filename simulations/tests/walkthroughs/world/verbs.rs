@@ -2,11 +2,13 @@
 
 use super::{
     World,
+    late_writes::LateWrite,
     script::{number, seconds},
     transcript::code_of,
 };
 use protocol::{
     cluster::Instance,
+    divergence::DIVERGED,
     observation::{PersistentState, ProbeResult},
     reason::ReasonCode,
     registry::{Evidence, Phase, RestoreRequest, SeatRecord},
@@ -117,6 +119,8 @@ impl World {
             ("uncommitted", [name, entries]) => self.uncommitted(name, number(entries) as usize),
             ("agrees", [name]) => drop(self.differs.remove(&self.machine(name))),
             ("cut-table", [how]) => self.table_cut = *how == "on",
+            ("delay-write", name) => self.late_write = LateWrite::Awaited(name.join(" ")),
+            ("deliver-write", []) => self.deliver_write(),
             ("copy-table", []) => self.back_up_table(),
             ("truncate-vote", [name]) => self.truncate_vote(name),
             ("mend-votes", []) => self.truncated_votes.clear(),
@@ -136,6 +140,7 @@ impl World {
             ("address", [name, host, "settings=old"]) => self.change_address(name, host, false),
             ("older-agent", [name]) => self.record_older_agent(name),
             ("seats", []) => self.show_seats(),
+            ("mend", ["manifest"]) => self.put_manifest_back(),
             ("mend", ["snapshots"]) => self.repair_snapshots(),
             ("by-hand", [how, name]) => self.change_by_hand(how, name),
             ("swap-volumes", [one, other]) => self.swap_volumes(one, other),
@@ -318,11 +323,18 @@ impl World {
             let mut machines: Vec<_> = self.machines.iter_mut().collect();
             assert!(InstantRaft::propose(cluster, &Entry::Put(key), &mut machines));
             self.acked.push(key);
+            self.acked_revision = self.acked_revision.max(self.served_revision());
         }
     }
 
+    /// The highest revision of a member that has a leader.
+    fn served_revision(&self) -> u64 {
+        let led = self.machines.iter().filter(|machine| machine.leader().is_some());
+        led.filter_map(|machine| Some(machine.running()?.1.revision())).max().unwrap_or(0)
+    }
+
     fn run_until(&mut self, what: &str, span: &str) {
-        if !self.run(seconds(span), |world| world.holds(what)) {
+        if !self.run(seconds(span), |world| world.holds(what)) && !self.may_stray {
             self.show_records();
             let names: Vec<String> =
                 self.agents.iter().map(|a| self.machines[a.machine].instance.0.clone()).collect();
@@ -345,6 +357,13 @@ impl World {
             None if what == "protected" => self.is_protected(),
             None if what == "called-dead" => self.is_any_called_dead(),
             None if what == "led" => self.is_any_leader_shown(),
+            None if what == "alarmed" => !self.alarms.is_empty(),
+            None if what == "revision-rose" => self.served_revision() > self.acked_revision,
+            None if what == "write-delayed" => matches!(self.late_write, LateWrite::UnderWay(..)),
+            None if what == "diverged-data-saved" => {
+                let all = self.bucket.manifests(ctrl.inc, self.now, &[]);
+                all.iter().any(|manifest| manifest.etcd_version == DIVERGED)
+            }
             None if what == "requested" => ctrl.request.is_some(),
             None if what == "drafted" => ctrl.draft.is_some(),
             None if what == "replacing" => ctrl.op.is_some(),
@@ -376,6 +395,11 @@ impl World {
                 let seat_id = ctrl.seat_named(name).expect("a seat").id;
                 self.table.added(&self.uid()).diverged(&records, seat_id).is_some()
             }
+            Some(("replacing", name)) => ctrl
+                .op
+                .as_ref()
+                .is_some_and(|op| ctrl.seat_named(name).is_some_and(|seat| seat.id == op.seat_id)),
+            Some(("has-log", name)) => self.machines[self.machine(name)].dir().member.is_some(),
             Some(("runs", name)) => self.machines[self.machine(name)].etcd.is_some(),
             Some(("held", name)) => self.machines[self.machine(name)].held_for.is_some(),
             Some(("retired", name)) => self.machines[self.machine(name)].root.retired > 0,

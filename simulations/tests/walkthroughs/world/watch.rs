@@ -13,7 +13,8 @@ use protocol::{
         Change, ClusterRecord, Evidence, Phase, RecordChange, Records, Row, SeatRecord,
         WriteOutcome,
     },
-    turn::{CommandReply, DataEffect, Effect, EtcdEffect, Explanation, MachineEffect},
+    time::Moment,
+    turn::{CommandReply, DataEffect, Effect, EtcdEffect, Explanation, MachineEffect, TableEffect},
     wire,
 };
 use simulations::world::etcd::MemberState;
@@ -198,6 +199,7 @@ impl World {
         match (name, &after.fence, &after.restore) {
             ("fence", Some(fence), _) => {
                 self.check_fence(agent, fence.kind, fence.inc, fence.attempt);
+                self.check_fenced_log(agent, after);
                 let machine = after.ran.as_ref().map_or("", |ran| &ran.instance.0);
                 let log = if fence.log.is_some() { " with log" } else { "" };
                 format!("{machine} {}{log}", fence.kind.name())
@@ -317,8 +319,38 @@ impl World {
         }
         let machine = &self.machines[self.agents[agent].machine];
         let has_marker = machine.memory().fence_marker >= Some(AttemptId { inc, attempt });
-        assert!(has_marker, "S2: {} is fenced without a fence marker on disk", machine.instance);
-        assert!(machine.etcd.is_none(), "S2: {} is fenced while etcd runs", machine.instance);
+        assert!(has_marker, "S5: {} is fenced without a fence marker on disk", machine.instance);
+        assert!(machine.etcd.is_none(), "S5: {} is fenced while etcd runs", machine.instance);
+    }
+
+    /// A fence with consent shows no log but that of the member that it stands for.
+    fn check_fenced_log(&self, agent: usize, record: &SeatRecord) {
+        let has_log = record
+            .fence
+            .as_ref()
+            .is_some_and(|it| it.kind == Evidence::Consent && it.log.is_some());
+        let machine = &self.machines[self.agents[agent].machine];
+        let both = machine.dir().member.as_ref().zip(record.ran.as_ref());
+        let is_foreign = both.is_some_and(|(held, ran)| held.id != ran.member_id);
+        assert!(
+            !(has_log && is_foreign),
+            "S5: {} is fenced with another member's log",
+            machine.instance
+        );
+    }
+
+    /// S27: at the slow pace no write to the lock table and no work on data begins on old records.
+    pub(super) fn check_age_of_records(&self, agent: usize, now: Moment, effect: &Effect) {
+        let agent = &self.agents[agent];
+        let is_slow = agent.read.as_ref().is_some_and(|ctrl| ctrl.pace.is_slow());
+        let changes = matches!(effect, Effect::Data(_) | Effect::Table(TableEffect::Write { .. }));
+        let age = now.since(agent.read_asked);
+        assert!(
+            !(is_slow && changes && age > self.policy.timers.gap),
+            "S27: `{}` begins on records of {} ms ago",
+            effect.name(),
+            age.0
+        );
     }
 
     /// S20: an agent whose member has a quorum never writes a fence marker for a guarded attempt.
