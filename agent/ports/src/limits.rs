@@ -12,7 +12,7 @@ use std::{
 /// A file of settings, a key, or a file in which the agent stores its state.
 pub const FILE_MAX: usize = 1 << 20;
 /// A file of certificates. The bundle of an operating system has 250 kB.
-pub const CERTIFICATES_MAX: usize = 8 << 20;
+pub(crate) const CERTIFICATES_MAX: usize = 8 << 20;
 /// Levels of lists and mappings in `cluster.yaml`. kube-aws's has 10.
 pub const YAML_LEVELS_MAX: usize = 100;
 /// The memory limit for expanding the anchors and aliases of `cluster.yaml`.

@@ -62,7 +62,7 @@ pub(super) fn names_a_refusal(body: &str) -> bool {
 }
 
 /// The HTTP status and the error code of an answer; (0, "") if there was none.
-pub fn status_and_code<E: ProvideErrorMetadata>(error: &SdkError<E>) -> (u16, &str) {
+pub(crate) fn status_and_code<E: ProvideErrorMetadata>(error: &SdkError<E>) -> (u16, &str) {
     let SdkError::ServiceError(service) = error else {
         return (0, "");
     };

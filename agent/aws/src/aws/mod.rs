@@ -37,16 +37,16 @@ use aws_types::{
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 /// Longest time of a small call, retries included.
-pub const OPERATION: Duration = Duration::from_secs(10);
+pub(crate) const OPERATION: Duration = Duration::from_secs(10);
 /// Longest time of one try of a small call: three of them fit into [`OPERATION`].
-pub const ATTEMPT: Duration = Duration::from_secs(3);
+pub(crate) const ATTEMPT: Duration = Duration::from_secs(3);
 /// Longest time to open a connection.
 pub const CONNECT: Duration = Duration::from_secs(2);
 /// Longest time of one try to move a part of a snapshot (16 MiB at 256 KiB/s take 64 s). A whole file that
 /// takes longer is sent again in parts.
-pub const BULK_ATTEMPT: Duration = Duration::from_secs(120);
+pub(crate) const BULK_ATTEMPT: Duration = Duration::from_secs(120);
 /// Longest time to move a part of a snapshot, retries included.
-pub const BULK_OPERATION: Duration = Duration::from_secs(300);
+pub(crate) const BULK_OPERATION: Duration = Duration::from_secs(300);
 /// Tries of one call, including the first.
 pub const ATTEMPTS: u32 = 3;
 /// Name of a retry budget for one client alone. By default the SDK keeps one budget per process, and a
@@ -233,7 +233,7 @@ fn has_only_s3(s3: Option<&str>, dynamodb: Option<&str>, of_all: Option<&str>) -
 }
 
 /// Timeouts of a small call.
-pub fn small() -> TimeoutConfig {
+pub(crate) fn small() -> TimeoutConfig {
     TimeoutConfig::builder()
         .connect_timeout(CONNECT)
         .operation_timeout(OPERATION)
@@ -242,7 +242,7 @@ pub fn small() -> TimeoutConfig {
 }
 
 /// Timeouts of a call that moves a part of a snapshot.
-pub fn bulk() -> TimeoutConfig {
+pub(crate) fn bulk() -> TimeoutConfig {
     TimeoutConfig::builder()
         .connect_timeout(CONNECT)
         .operation_timeout(BULK_OPERATION)

@@ -7,10 +7,10 @@ use serde_json::{Map, Number, Value};
 use std::collections::HashMap;
 
 /// A row or a map attribute, in the SDK's type.
-pub type Attributes = HashMap<String, AttributeValue>;
+pub(crate) type Attributes = HashMap<String, AttributeValue>;
 
 /// Converts a JSON value. The error names what DynamoDB can't store.
-pub fn to_attribute(value: &Value) -> Result<AttributeValue, String> {
+pub(crate) fn to_attribute(value: &Value) -> Result<AttributeValue, String> {
     Ok(match value {
         Value::Null => return Err("a JSON null can't be stored: leave the attribute out".into()),
         Value::Bool(flag) => AttributeValue::Bool(*flag),
@@ -24,13 +24,13 @@ pub fn to_attribute(value: &Value) -> Result<AttributeValue, String> {
 }
 
 /// Converts a JSON object.
-pub fn to_attributes(map: &Map<String, Value>) -> Result<Attributes, String> {
+pub(crate) fn to_attributes(map: &Map<String, Value>) -> Result<Attributes, String> {
     map.iter().map(|(name, value)| Ok((name.clone(), to_attribute(value)?))).collect()
 }
 
 /// Converts an attribute value to JSON. The error names the type that no record uses.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the SDK's enum may grow")]
-pub fn to_json(value: &AttributeValue) -> Result<Value, String> {
+pub(crate) fn to_json(value: &AttributeValue) -> Result<Value, String> {
     Ok(match value {
         AttributeValue::Bool(flag) => Value::Bool(*flag),
         AttributeValue::N(digits) => Value::Number(number(digits)?),
@@ -47,7 +47,7 @@ pub fn to_json(value: &AttributeValue) -> Result<Value, String> {
 }
 
 /// Converts a row or a map attribute to a JSON object.
-pub fn to_json_map(map: &Attributes) -> Result<Map<String, Value>, String> {
+pub(crate) fn to_json_map(map: &Attributes) -> Result<Map<String, Value>, String> {
     map.iter()
         .map(|(name, value)| match to_json(value) {
             Ok(json) => Ok((name.clone(), json)),

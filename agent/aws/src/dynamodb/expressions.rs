@@ -15,7 +15,7 @@ pub const ROW: &str = "sk";
 
 /// Collects the names and values that the expressions of one request share.
 #[derive(Debug, Default)]
-pub struct Expressions {
+pub(crate) struct Expressions {
     names: Vec<String>,
     values: Vec<AttributeValue>,
 }
@@ -23,7 +23,7 @@ pub struct Expressions {
 impl Expressions {
     /// The condition expression of a guard. If the row does not exist, `Absent` holds for every path, and no
     /// comparison holds. An empty `All` always holds, an empty `Any` never.
-    pub fn condition(&mut self, guard: &Guard) -> String {
+    pub(crate) fn condition(&mut self, guard: &Guard) -> String {
         match guard {
             Guard::Absent(path) => format!("attribute_not_exists({})", self.path(path)),
             Guard::Is(path, scalar) => {
@@ -46,7 +46,7 @@ impl Expressions {
     }
 
     /// The update expression: `SET ... REMOVE ...`. The error names the attribute that DynamoDB can't store.
-    pub fn update(
+    pub(crate) fn update(
         &mut self,
         set: &Map<String, Value>,
         remove: &[String],
@@ -69,13 +69,13 @@ impl Expressions {
     }
 
     /// The names behind the placeholders; never empty once a condition was built.
-    pub fn names(&self) -> HashMap<String, String> {
+    pub(crate) fn names(&self) -> HashMap<String, String> {
         let numbered = self.names.iter().enumerate();
         numbered.map(|(at, name)| (format!("#n{at}"), name.clone())).collect()
     }
 
     /// The values behind the placeholders; `None` if there are none, because DynamoDB refuses an empty map.
-    pub fn values(&self) -> Option<HashMap<String, AttributeValue>> {
+    pub(crate) fn values(&self) -> Option<HashMap<String, AttributeValue>> {
         if self.values.is_empty() {
             return None;
         }

@@ -4,7 +4,7 @@
 //! A refused write may have been applied by an earlier try of the same call whose answer was lost. Then the
 //! row carries the write's `op_id`, and the write counts as applied (docs/protocol/records.md#conditional-writes).
 
-pub mod attributes;
+pub(crate) mod attributes;
 pub mod expressions;
 
 use crate::{

@@ -10,7 +10,7 @@ use std::sync::{
 
 /// Whether a store has shown that it refuses quotes. Clones share what is known.
 #[derive(Clone, Debug, Default)]
-pub struct EtagQuotes(Arc<AtomicBool>);
+pub(crate) struct EtagQuotes(Arc<AtomicBool>);
 
 impl EtagQuotes {
     pub(crate) fn are_refused(&self) -> bool {

@@ -3,7 +3,7 @@
 //! No setting names the kind of store: the same requests work with all of them, or the answers show what a
 //! store needs (docs/reference/stores.md#differences-that-agents-handle).
 
-pub mod etags;
+pub(crate) mod etags;
 pub(crate) mod reads;
 pub(crate) mod writes;
 pub(crate) mod part_reuse;

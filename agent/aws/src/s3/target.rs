@@ -70,7 +70,7 @@ impl<'a> WriteCondition<'a> {
 
 /// The result of a conditional completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum UploadOutcome {
+pub(crate) enum UploadOutcome {
     /// The object is stored.
     Done {
         /// Its version.
@@ -83,23 +83,23 @@ pub enum UploadOutcome {
 
 /// The object to write, and what is needed to write it.
 #[derive(Clone, Copy, Debug)]
-pub struct TargetObject<'a> {
+pub(crate) struct TargetObject<'a> {
     /// The client.
-    pub client: &'a Client,
+    pub(crate) client: &'a Client,
     /// The bucket.
-    pub bucket: &'a str,
+    pub(crate) bucket: &'a str,
     /// The key.
-    pub key: &'a str,
+    pub(crate) key: &'a str,
     /// How the object is encrypted.
-    pub encryption: &'a Encryption,
+    pub(crate) encryption: &'a Encryption,
     /// The uploads in progress.
-    pub unfinished: &'a OpenUploads,
+    pub(crate) unfinished: &'a OpenUploads,
     /// How the store wants ETags.
-    pub quotes: &'a EtagQuotes,
+    pub(crate) quotes: &'a EtagQuotes,
 }
 
 /// Timeouts of a call that moves a part of a snapshot.
-pub fn bulk() -> Builder {
+pub(crate) fn bulk() -> Builder {
     Builder::new().timeout_config(aws::bulk())
 }
 
