@@ -5,7 +5,7 @@ pub use agent_host::{disk, etcd, pod, process, service_kind, wal};
 
 /// Controls etcd's unit.
 pub mod systemd {
-    pub use agent_host::systemd::{Systemd, etcd_settings, notify, permit, stops, unit};
+    pub use agent_host::systemd::{etcd_settings, notify, permit, unit};
 
     /// Writes the drop-ins of etcd's unit.
     pub mod installer {

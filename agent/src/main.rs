@@ -8,7 +8,8 @@ use agent::{
         clock::BootClock,
         disk::{self, Disk, cluster_copy::ClusterCopyFile},
         etcd::{
-            client::EtcdClient, etcdutl::Etcdutl, expiry::PemFiles, old_members::OldMemberDirs,
+            client::EtcdClient, tls::expiry::PemFiles, tools::etcdutl::Etcdutl,
+            tools::old_members::OldMemberDirs,
         },
         kubernetes,
         pod::{answers, files::GateFiles, sidecar::Sidecar},
@@ -414,16 +415,16 @@ impl PortFactory for RealPortFactory {
 
     fn peer_certificate(&self, settings: &Settings) -> Option<Result<(), String>> {
         let config = settings.exec_config();
-        agent::adapters::etcd::peer::verify(&config.environment, &config.peer_url)
+        agent::adapters::etcd::tls::peer::verify(&config.environment, &config.peer_url)
     }
 
     fn peer_trust(&self, settings: &Settings) -> Result<protocol::checks::PeerTrust, String> {
         let config = settings.exec_config();
-        agent::adapters::etcd::peer::trust(&config.environment, &config.peer_url)
+        agent::adapters::etcd::tls::peer::trust(&config.environment, &config.peer_url)
     }
 
     fn certificates(&self, settings: &Settings) -> Option<Result<(), String>> {
-        agent::adapters::etcd::peer::loads(&settings.etcd_environment)
+        agent::adapters::etcd::tls::peer::loads(&settings.etcd_environment)
     }
 
     async fn try_writes(&self, settings: &Settings) -> Option<Result<(), String>> {

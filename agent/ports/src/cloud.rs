@@ -15,7 +15,8 @@ pub struct CloudError(pub String);
 /// The cloud that this machine runs in.
 #[async_trait]
 pub trait Cloud: Send + Sync {
-    /// The states of `machines`. `this_machine` is the one that asks.
+    /// The states of `machines`, and a name for the account and region of `this_machine`, which is the one that asks.
+    /// The cloud lists no machine outside these. Without that name no unlisted machine counts as gone.
     ///
     /// # Errors
     /// Why the states are unknown.
@@ -23,18 +24,5 @@ pub trait Cloud: Send + Sync {
         &self,
         this_machine: &Instance,
         machines: &[Instance],
-    ) -> Result<Vec<(Instance, InstanceState)>, CloudError>;
-
-    /// The same, and a name for the account and region of `this_machine`, outside which the cloud lists no machine.
-    /// Without that name no unlisted machine counts as gone.
-    ///
-    /// # Errors
-    /// Why the states are unknown.
-    async fn instance_states_with_scope(
-        &self,
-        this_machine: &Instance,
-        machines: &[Instance],
-    ) -> Result<(Vec<(Instance, InstanceState)>, Option<String>), CloudError> {
-        Ok((self.instance_states(this_machine, machines).await?, None))
-    }
+    ) -> Result<(Vec<(Instance, InstanceState)>, Option<String>), CloudError>;
 }

@@ -31,7 +31,7 @@ pub(crate) mod restores;
 use crate::exit::{Code, Problem, SettingError};
 pub use agent_host::{env_file, pod::static_pod::StaticPod, systemd::unit::EtcdUnit};
 pub(crate) use agent_host::{env_file::OWN_FILE, etcd_file, pod::api_server::ApiServer};
-use agent_host::{etcd::flags::DISCOVERY, pod::files::GateFiles};
+use agent_host::{etcd::config::flags::DISCOVERY, pod::files::GateFiles};
 use agent_ports::store_url::{Scheme, StoreUrl};
 pub use at_start::SettingsAtStart;
 use choices::{limited, number};

@@ -18,7 +18,7 @@ use crate::{
 use agent_aws::azure;
 use agent_host::{
     env_file::{self, Assignment, EnvFileError, OWN_FILE},
-    etcd::flags as etcd_flags,
+    etcd::config::flags as etcd_flags,
     etcd_file,
     process::etcd_settings::variable,
     systemd::unit::EtcdUnit,

@@ -7,7 +7,7 @@
 use crate::{
     adapters::{
         aws::ec2_answers,
-        etcd::client::{pages::Pages, trailer::TrailerCheck},
+        etcd::db::{pages::Pages, trailer::TrailerCheck},
         wal::log,
     },
     config::{cluster_yaml, env_file},

@@ -15,7 +15,7 @@ use agent::{
         clock::BootClock,
         disk::Disk,
         dynamodb::DynamoTable,
-        etcd::etcdutl::Etcdutl,
+        etcd::tools::etcdutl::Etcdutl,
         process::{exec::Exec, exec_config::ExecConfig},
         s3::S3Store,
     },

@@ -9,10 +9,8 @@ use super::{
     load::Load,
     snapshot_runner::{BUMP, SEAT, Saved, SnapshotRunner, stores},
 };
-use agent::{
-    adapters::{disk::local_file::LocalFile, s3::S3Store},
-    ports::object_store::ObjectStore as _,
-};
+use agent::{adapters::s3::S3Store, ports::object_store::ObjectStore as _};
+use agent_ports::local_file::LocalFile;
 use etcd_client::Client;
 use serde::{Deserialize, Serialize};
 use std::{

@@ -7,5 +7,5 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
     let file = std::env::temp_dir().join(format!("requorum-fuzz-{}.db", std::process::id()));
-    agent_host::etcd::exercise::database(&file, data).expect("the file can be written and read");
+    agent_host::etcd::db::exercise::database(&file, data).expect("the file can be written and read");
 });

@@ -182,14 +182,6 @@ impl Cloud for Ec2 {
         &self,
         me: &Instance,
         machines: &[Instance],
-    ) -> Result<Vec<(Instance, InstanceState)>, CloudError> {
-        Ok(self.instance_states_with_scope(me, machines).await?.0)
-    }
-
-    async fn instance_states_with_scope(
-        &self,
-        me: &Instance,
-        machines: &[Instance],
     ) -> Result<(Vec<(Instance, InstanceState)>, Option<String>), CloudError> {
         let observed = tokio::time::timeout(self.limit, self.states_of(me, machines)).await;
         observed.unwrap_or_else(|_| Err(cloud_error("timed out")))

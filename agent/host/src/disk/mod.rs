@@ -19,7 +19,6 @@ use crate::{
     etcd::db::bolt,
     wal::{log, provenance::ProvenanceReader},
 };
-pub use agent_ports::local_file;
 use agent_ports::{
     machine::{Machine, MachineError},
     preflight::DiskFacts,

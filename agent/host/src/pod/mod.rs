@@ -184,7 +184,7 @@ impl Service for Pod {
     }
 
     fn peer_names(&self) -> Option<Vec<String>> {
-        crate::etcd::peer::peer_names(&self.0.config.environment)
+        crate::etcd::tls::peer::peer_names(&self.0.config.environment)
     }
 
     async fn versions(&self) -> InstalledVersions {

@@ -173,7 +173,7 @@ impl Service for Exec {
     }
 
     fn peer_names(&self) -> Option<Vec<String>> {
-        crate::etcd::peer::peer_names(&self.inner.config.environment)
+        crate::etcd::tls::peer::peer_names(&self.inner.config.environment)
     }
 
     async fn conflict(&self) -> Option<String> {

@@ -15,7 +15,7 @@ pub mod unit;
 pub mod installer;
 pub mod sandbox;
 pub mod permit;
-pub mod stops;
+pub(crate) mod stops;
 mod journal;
 pub mod notify;
 pub(crate) mod unit_bus;
@@ -137,7 +137,7 @@ fn systemd(unit: &EtcdUnit, config: ExecConfig) -> Systemd {
 
 /// etcd as a systemd unit.
 #[derive(Clone)]
-pub struct Systemd {
+struct Systemd {
     inner: Arc<Inner>,
 }
 
@@ -176,7 +176,7 @@ impl Systemd {
     ///
     /// # Errors
     /// systemd does not know the unit, the unit has no gate, or systemd does not answer.
-    pub async fn check(&self) -> Result<Vec<String>, NotOwned> {
+    async fn check(&self) -> Result<Vec<String>, NotOwned> {
         let bus = &self.inner.bus;
         if !bus.is_known().await? {
             return Err(NotOwned::Unfit(bus.no_unit()));
@@ -189,7 +189,7 @@ impl Systemd {
     }
 
     /// Starts nothing yet, and does not call systemd.
-    pub fn new(unit: &str, config: ExecConfig, permits: PermitFiles, stops: StopNotes) -> Self {
+    fn new(unit: &str, config: ExecConfig, permits: PermitFiles, stops: StopNotes) -> Self {
         Self {
             inner: Arc::new(Inner {
                 unit: unit.to_owned(),
@@ -358,7 +358,7 @@ impl Service for Systemd {
     }
 
     fn peer_names(&self) -> Option<Vec<String>> {
-        crate::etcd::peer::peer_names(&self.inner.config.environment)
+        crate::etcd::tls::peer::peer_names(&self.inner.config.environment)
     }
 
     async fn conflict(&self) -> Option<String> {

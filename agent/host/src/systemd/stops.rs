@@ -14,7 +14,7 @@ use std::{
 
 /// The files with the notes.
 #[derive(Clone, Debug)]
-pub struct StopNotes {
+pub(crate) struct StopNotes {
     /// The invocations that an agent stopped last, or is about to stop.
     own: PathBuf,
     /// If this file exists, an operator's stop is in force.
@@ -23,7 +23,7 @@ pub struct StopNotes {
 
 impl StopNotes {
     /// `runtime_dir`: the agent's own, emptied at boot.
-    pub fn new(runtime_dir: &Path) -> Self {
+    pub(crate) fn new(runtime_dir: &Path) -> Self {
         Self {
             own: runtime_dir.join("stopped-by-agent"),
             operators: runtime_dir.join("stopped-by-operator"),

@@ -6,7 +6,7 @@
 use crate::common;
 use agent_host::{
     disk::{Disk, log_dir::LogDir},
-    etcd::etcdutl::Etcdutl,
+    etcd::tools::etcdutl::Etcdutl,
 };
 use agent_ports::{
     machine::Machine,

@@ -8,7 +8,7 @@ use agent_host::{
         log_dir::LogDir,
         swap::{Swap, SwapStep},
     },
-    etcd::etcdutl::Etcdutl,
+    etcd::tools::etcdutl::Etcdutl,
     process::{exec::Exec, exec_config::ExecConfig},
 };
 use agent_ports::{machine::Machine, service::Service, snapshots::Snapshots};

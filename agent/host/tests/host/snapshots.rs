@@ -14,7 +14,7 @@ mod upgrade;
 
 use agent_host::{
     disk::{Disk, swap},
-    etcd::etcdutl::Etcdutl,
+    etcd::tools::etcdutl::Etcdutl,
     wal::log,
 };
 use agent_ports::{

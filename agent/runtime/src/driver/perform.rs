@@ -176,7 +176,7 @@ impl Executor {
                 "no cloud API is known for this machine, so machines can't be looked up",
             ));
         };
-        let answer = cloud.instance_states_with_scope(&self.config.instance, machines).await;
+        let answer = cloud.instance_states(&self.config.instance, machines).await;
         let (states, scope) = answer.map_err(unavailable)?;
         Ok(Outcome::InstanceStates(states, scope))
     }

@@ -18,7 +18,7 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Option<
     let (executor, uid) = open_cluster(context, settings, &state).await.ok()??;
     let (records, added) = read_table(&executor, &uid).await.ok()?;
     let cloud = executor.ports.cloud.as_ref()?;
-    let (_, scope) = cloud.instance_states_with_scope(&settings.instance, &[]).await.ok()?;
+    let (_, scope) = cloud.instance_states(&settings.instance, &[]).await.ok()?;
     let excluded = records.ctrl.as_ref()?.seats.iter().filter_map(|seat| {
         let machine = &records.seat(seat.id).ran.as_ref()?.instance;
         let why = added.why_not_gone_if_unlisted(machine, scope.as_deref())?;

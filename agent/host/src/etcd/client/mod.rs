@@ -21,7 +21,6 @@ use crate::etcd::client::{
     snapshot::Stream,
     user::PROOF_KEY,
 };
-pub use crate::etcd::db::{pages, trailer};
 pub use crate::etcd::tls::certificates::Certificates;
 use agent_ports::{
     etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream},

@@ -3,7 +3,7 @@
 use super::{etcd_dir, free_url};
 use agent_host::{
     disk::Disk,
-    etcd::etcdutl::Etcdutl,
+    etcd::tools::etcdutl::Etcdutl,
     process::{exec::Exec, exec_config::ExecConfig},
 };
 use agent_ports::{service::Service as _, snapshots::VerifiedFile};

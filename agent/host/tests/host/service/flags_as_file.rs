@@ -2,7 +2,7 @@
 //! configurations that it logs.
 
 use super::common::{Guard, built, etcd_dir, free_url, wait_for};
-use agent_host::etcd::flags_as_file::as_file;
+use agent_host::etcd::config::flags_as_file::as_file;
 use serde_json::{Map, Value};
 use std::{
     fs::{self, File},

@@ -1,7 +1,7 @@
 //! Tests that no temporary etcd listens on a TCP port. It holds all data, and asks for no certificate.
 
 use super::common::{Cluster, copy, dirs::Dirs, etcd_dir, passes_in_own_process, write_script};
-use agent_host::etcd::etcdutl::Etcdutl;
+use agent_host::etcd::tools::etcdutl::Etcdutl;
 use agent_ports::snapshots::{RecordedContent, Snapshots as _};
 use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 

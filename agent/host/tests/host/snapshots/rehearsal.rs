@@ -2,7 +2,7 @@
 //! files or processes are left behind.
 
 use super::common::{Cluster, Member, dirs::Dirs, etcd_dir, etcdctl_ok, number, write_script};
-use agent_host::etcd::etcdutl::Etcdutl;
+use agent_host::etcd::tools::etcdutl::Etcdutl;
 use agent_ports::snapshots::{
     Comparison, RecordedContent, RehearsalResult, SnapshotError, Snapshots as _,
 };

@@ -7,7 +7,7 @@ use super::common::{
     dirs::{Dirs, plan, verified_file},
     etcd_dir, etcdctl_ok, free_url, http_get, retry_etcdctl, wait_for,
 };
-use agent_host::{disk::swap::Swap, etcd::etcdutl::Etcdutl};
+use agent_host::{disk::swap::Swap, etcd::tools::etcdutl::Etcdutl};
 use agent_ports::snapshots::Snapshots as _;
 use protocol::cluster::Digest;
 use std::path::{Path, PathBuf};

@@ -4,7 +4,7 @@ use super::{
     common::{Cluster, run, serves, tool, wait_for},
     etcd,
 };
-use agent_host::etcd::{client::Certificates, expiry::PemFiles, peer};
+use agent_host::etcd::{client::Certificates, tls::expiry::PemFiles, tls::peer};
 use agent_ports::{certificates::CertificateFiles as _, etcd::Etcd as _};
 use protocol::observation::ProbeResult;
 use std::{path::Path, process::Command};

@@ -39,7 +39,7 @@ async fn ec2(url: &str, region: &str, timeout: Duration) -> Ec2 {
 
 async fn query(ec2: &Ec2, me: &str, machines: &[&str]) -> QueryResult {
     let machines: Vec<Instance> = machines.iter().map(|id| Instance((*id).to_owned())).collect();
-    ec2.instance_states(&Instance(me.to_owned()), &machines).await
+    Ok(ec2.instance_states(&Instance(me.to_owned()), &machines).await?.0)
 }
 
 /// Asks a fake EC2 about `GONE` and `THIRD`. Returns the result and the requests.
@@ -265,8 +265,7 @@ async fn moto_gives_the_same_states() {
     let here = ec2(&url, "eu-central-1", TIMEOUT).await;
     let wanted = [(gone.as_str(), Terminated), (there, Present), (GONE, Unlisted)];
     assert_eq!(query(&here, me, &[gone, there, GONE]).await, pairs(&wanted));
-    let (_, scope) =
-        here.instance_states_with_scope(&Instance(me.clone()), &[]).await.expect("listed");
+    let (_, scope) = here.instance_states(&Instance(me.clone()), &[]).await.expect("listed");
     assert_eq!(scope.as_deref(), Some("123456789012/eu-central-1"));
     let elsewhere = ec2(&url, "eu-west-1", TIMEOUT).await;
     let error = query(&elsewhere, me, &[gone]).await.expect_err("another region knows neither");
