@@ -12,9 +12,8 @@ use agent::{
             tools::old_members::OldMemberDirs,
         },
         kubernetes,
-        pod::{answers, files::GateFiles, sidecar::Sidecar},
+        pod::{answers, files::GateFiles},
         process::pruner::PruneCommand,
-        service_kind::ServiceKind,
         systemd::{etcd_settings, installer::SystemdInstaller, notify::Notify},
         webhook::HttpWebhook,
     },
@@ -180,9 +179,7 @@ async fn run(cli: CommandLine) -> Result<(), Problem> {
         tracing::warn!("{}", warning.sentence);
     }
     let pod = config::pod::of(&values);
-    let sidecar = pod.as_ref().map(|it| it.sidecar.clone());
-    let factory =
-        RealPortFactory { sidecar, ..RealPortFactory::new(settings.as_ref().ok(), is_agent) };
+    let factory = RealPortFactory::new(settings.as_ref().ok(), is_agent);
     if let Ok(settings) = &settings
         && is_agent
     {
@@ -266,24 +263,20 @@ async fn act(
         let (ports, proven) = proven_ports(settings, factory, create_table).await?;
         let background = background(settings, &cli.flags, factory).await?;
         let rehearser = Arc::new(RehearseCommand::new(cli.flags.as_environment()));
-        let parts = AgentParts::new(
-            watchdog,
-            background,
-            factory.stores.requests.clone(),
-            (&context.values, rehearser),
-        )
-        .with_node_checks(cli::node_checks(Arc::new(factory.clone()), settings));
-        cli::agent::run_with(settings, ports, bootstrap, proven, parts).await
+        let requests = factory.stores.requests.clone();
+        let node_checks = cli::node_checks(Arc::new(factory.clone()), settings);
+        let parts = AgentParts { watchdog, background, requests, rehearser, node_checks };
+        cli::agent::run(settings, &context.values, ports, bootstrap, proven, parts).await
     };
-    let files = match (&factory.sidecar, &settings.owner) {
-        (Some(sidecar), _) => sidecar.files(),
+    let files = match (&settings.pod, &settings.owner) {
+        (Some(pod), _) => pod.sidecar.files(),
         (None, EtcdOwner::StaticPod(pod)) => update_gate(settings, pod.files(&settings.state_dir)),
         (None, EtcdOwner::Exec | EtcdOwner::Systemd(_)) => return agent.await,
     };
     tokio::select! {
         done = agent => done,
         never = serve_gate(context, settings, files) => match never {},
-        problem = cli::pod::attend(context) => Err(problem),
+        problem = cli::pod::attend(context, settings) => Err(problem),
     }
 }
 
@@ -364,24 +357,11 @@ fn start_logging(log: LogFormat, level: &str) {
 struct RealPortFactory {
     etcd: Arc<EtcdClient>,
     stores: StoreFactory,
-    /// Set in the pod of a StatefulSet.
-    sidecar: Option<Sidecar>,
 }
 
 impl RealPortFactory {
     fn new(settings: Option<&Settings>, is_agent: bool) -> Self {
-        Self {
-            etcd: Arc::new(etcd_client(settings, is_agent)),
-            stores: StoreFactory::default(),
-            sidecar: None,
-        }
-    }
-
-    fn kind<'a>(&'a self, settings: &'a Settings) -> &'a dyn ServiceKind {
-        match &self.sidecar {
-            Some(sidecar) => sidecar,
-            None => settings.owner.kind(),
-        }
+        Self { etcd: Arc::new(etcd_client(settings, is_agent)), stores: StoreFactory::default() }
     }
 }
 
@@ -402,7 +382,7 @@ impl PortFactory for RealPortFactory {
             store: bucket,
             registry: Arc::new(locks.allowing_not_atomic(settings.allows_not_atomic)),
             etcd: self.etcd.clone(),
-            service: self.kind(settings).service(settings.exec_config()),
+            service: settings.service_kind().service(settings.exec_config()),
             machine: self.machine(settings),
             snapshots: self.snapshots(settings),
             cloud,
@@ -439,7 +419,7 @@ impl PortFactory for RealPortFactory {
     }
 
     fn other_data_dir(&self, settings: &Settings) -> Option<OtherDataDir> {
-        self.kind(settings).service(settings.exec_config()).other_data_dir()
+        settings.service_kind().service(settings.exec_config()).other_data_dir()
     }
 
     fn machine(&self, settings: &Settings) -> Arc<dyn Machine> {
@@ -465,11 +445,11 @@ impl PortFactory for RealPortFactory {
     }
 
     async fn unit(&self, settings: &Settings) -> Result<Vec<String>, NotOwned> {
-        self.kind(settings).check(settings.exec_config()).await
+        settings.service_kind().check(settings.exec_config()).await
     }
 
     async fn conflict(&self, settings: &Settings) -> Option<String> {
-        let service = self.kind(settings).service(settings.exec_config());
+        let service = settings.service_kind().service(settings.exec_config());
         service.state().await; // reads the flags of a running etcd, which may come from a script
         service.conflict().await
     }
@@ -483,7 +463,7 @@ impl PortFactory for RealPortFactory {
     }
 
     fn permits(&self, settings: &Settings) -> Option<Arc<dyn StartPermits>> {
-        self.kind(settings).permits(settings.exec_config())
+        settings.service_kind().permits(settings.exec_config())
     }
 
     async fn claim(&self, name: &str) -> Result<Claim, String> {

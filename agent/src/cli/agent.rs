@@ -7,10 +7,7 @@ pub use agent_runtime::commands::stores::store_problem;
 
 use crate::{
     bundle::saving::BundleSaver,
-    config::{
-        EtcdOwner, Settings, SourcedValues, boot_id, pod,
-        restores::{rehearsal_interval, replaces_early, survivor_first},
-    },
+    config::{EtcdOwner, Settings, SourcedValues, boot_id},
     driver::{
         Executor, NodeConfig, Ports,
         background::{self, BackgroundSettings},
@@ -36,7 +33,6 @@ use protocol::{
     cluster::Nonce,
     coordinator::Policy,
     observation::{Identity, MemberLocation},
-    time::Span,
 };
 use std::{fs::File, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
@@ -118,75 +114,31 @@ pub fn unproven(error: &ProbeError) -> Problem {
     }
 }
 
+/// What an agent needs besides its settings and ports.
+pub struct AgentParts {
+    /// Hears that the agent's loop runs.
+    pub watchdog: Arc<dyn Watchdog>,
+    /// For the tasks beside that loop.
+    pub background: BackgroundSettings,
+    /// Counts the requests to the stores.
+    pub requests: RequestCounter,
+    /// Tests a restore.
+    pub rehearser: Arc<dyn Rehearser>,
+    /// Repeats those checks of `doctor` that a restore depends on.
+    pub node_checks: Arc<dyn NodeChecks>,
+}
+
 /// Runs until SIGTERM or SIGINT. etcd keeps running afterwards.
 ///
 /// # Errors
 /// Why the agent could not start.
 pub async fn run(
     settings: &Settings,
+    values: &SourcedValues,
     ports: Ports,
     bootstrap: bool,
     proven: bool,
-    watchdog: Arc<dyn Watchdog>,
-    background: BackgroundSettings,
-    requests: RequestCounter,
-) -> Result<(), Problem> {
-    let parts = AgentParts {
-        watchdog,
-        background,
-        requests,
-        checks: None,
-        values: SourcedValues::new(),
-        node_checks: None,
-    };
-    run_with(settings, ports, bootstrap, proven, parts).await
-}
-
-/// What an agent needs besides its settings and ports.
-pub struct AgentParts {
-    watchdog: Arc<dyn Watchdog>,
-    background: BackgroundSettings,
-    requests: RequestCounter,
-    checks: Option<(Span, Arc<dyn Rehearser>)>,
-    values: SourcedValues,
-    node_checks: Option<Arc<dyn NodeChecks>>,
-}
-
-impl AgentParts {
-    /// The parts of an agent that checks its backups as `values` say.
-    pub fn new(
-        watchdog: Arc<dyn Watchdog>,
-        background: BackgroundSettings,
-        requests: RequestCounter,
-        (values, rehearser): (&SourcedValues, Arc<dyn Rehearser>),
-    ) -> Self {
-        Self {
-            watchdog,
-            background,
-            requests,
-            checks: Some((rehearsal_interval(values), rehearser)),
-            values: values.clone(),
-            node_checks: None,
-        }
-    }
-
-    /// The agent also repeats those checks of `doctor` that a restore depends on.
-    #[must_use]
-    pub fn with_node_checks(self, checks: Arc<dyn NodeChecks>) -> Self {
-        Self { node_checks: Some(checks), ..self }
-    }
-}
-
-/// Like [`run`], with the checks of the backups.
-///
-/// # Errors
-/// Why the agent could not start.
-pub async fn run_with(
-    settings: &Settings,
-    ports: Ports,
-    bootstrap: bool,
-    proven: bool,
-    AgentParts { watchdog, background, requests, checks, values, node_checks }: AgentParts,
+    AgentParts { watchdog, background, requests, rehearser, node_checks }: AgentParts,
 ) -> Result<(), Problem> {
     let node_config = node_config_with_keys(settings)?;
     let socket = settings.state_dir.join("agent.sock");
@@ -204,20 +156,16 @@ pub async fn run_with(
     let service = ports.service.clone();
     let marker = ports.machine.read_sign_off().await;
     let mut agent = Agent::new(policy, identity(settings), ports, node_config)
-        .with_early_replacement(replaces_early(&values))
-        .with_survivor_first(survivor_first(&values))
+        .with_early_replacement(settings.replaces_early)
+        .with_survivor_first(settings.survivor_first)
         .with_watchdog(watchdog)
         .with_unit(settings.owner.kind().unit())
-        .with_request_counter(requests);
-    if let Some((interval, rehearser)) = checks {
-        agent = agent.with_checks(interval, Some(rehearser));
+        .with_request_counter(requests)
+        .with_checks(settings.rehearsal_interval, Some(rehearser));
+    if let Some(pod) = &settings.pod {
+        agent = agent.in_pod(pod.settings.clone(), marker);
     }
-    if let Some(pod) = pod::of(&values) {
-        agent = agent.in_pod(pod.settings, marker);
-    }
-    if node_checks.is_some() {
-        agent = agent.with_readiness(node_checks);
-    }
+    agent = agent.with_readiness(Some(node_checks));
     let source = StatusSource::of(messages.clone(), agent.executor());
     tokio::spawn(server::serve_from(listener, source.clone()));
     if let Some(address) = settings.listen.clone() {
@@ -234,7 +182,7 @@ pub async fn run_with(
         agent.executor().show_bundle(BundleDocument::default());
     }
     let mut tasks = background::start(agent.executor(), messages, background);
-    if let Some(saver) = BundleSaver::new(settings, &values) {
+    if let Some(saver) = BundleSaver::new(settings, values) {
         tasks.spawn(saver.run(agent.executor()));
     }
     agent.run(inbox, stopped).await;

@@ -10,7 +10,6 @@ use super::{
     waking::wake_agents,
 };
 use crate::{
-    config::restores::rehearsal_interval,
     driver::{
         Executor,
         background::with_probes,
@@ -94,10 +93,10 @@ impl ClusterClient {
         let mut observer =
             Agent::observer(policy, identity(settings), ports, node_config(settings))
                 .with_unit(settings.owner.kind().unit())
-                .with_checks(rehearsal_interval(&context.values), None)
+                .with_checks(settings.rehearsal_interval, None)
                 .with_readiness(None);
-        if let Some(pod) = crate::config::pod::of(&context.values) {
-            observer = observer.in_pod(pod.settings, None);
+        if let Some(pod) = &settings.pod {
+            observer = observer.in_pod(pod.settings.clone(), None);
         }
         let executor = observer.executor();
         tokio::spawn(observer.run(inbox, stopped));

@@ -2,7 +2,10 @@
 
 use super::{Context, agent::node_config, direct::connection, restore::new_cluster};
 use crate::{
-    config::pod::{self, Founding, Pod},
+    config::{
+        Settings,
+        pod::{self, Founding, Pod},
+    },
     exit::{Code, Problem},
     render,
 };
@@ -102,9 +105,8 @@ async fn keep_volume(context: &Context<'_>, pod: &Pod) -> Result<String, Problem
 /// # Errors
 /// The settings are wrong, or that snapshot can't be used.
 pub async fn begin(context: &Context<'_>) -> Result<Option<bool>, Problem> {
-    let (Some(pod), settings) = (pod::of(&context.values), context.settings()?) else {
-        return Ok(None);
-    };
+    let settings = context.settings()?;
+    let Some(pod) = &settings.pod else { return Ok(None) };
     pod.sidecar.restore_id([&settings.data_dir, &settings.state_dir]).map_err(unwritable)?;
     if !pod.sidecar.has_tools() {
         tracing::info!("waits until etcd's container has started and copied its programs");
@@ -138,9 +140,9 @@ pub async fn begin(context: &Context<'_>) -> Result<Option<bool>, Problem> {
 }
 
 /// Runs beside the agent of a pod, and returns if that has to start again.
-pub async fn attend(context: &Context<'_>) -> Problem {
-    let Some(pod) = pod::of(&context.values) else { return pending().await };
-    let mut lacks_login = context.settings().is_ok_and(|it| it.user.is_some());
+pub async fn attend(context: &Context<'_>, settings: &Settings) -> Problem {
+    let Some(pod) = &settings.pod else { return pending().await };
+    let mut lacks_login = settings.user.is_some();
     loop {
         sleep(RETRY).await;
         // The agent's lock and socket are gone too.

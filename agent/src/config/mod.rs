@@ -26,7 +26,6 @@ mod spelling;
 mod operating;
 pub mod pod;
 pub(crate) mod snapshots;
-pub(crate) mod restores;
 
 use crate::exit::{Code, Problem, SettingError};
 pub use agent_host::{env_file, pod::static_pod::StaticPod, systemd::unit::EtcdUnit};
@@ -40,7 +39,10 @@ pub use identity::instance_or_default;
 pub use operating::{LISTEN, WebhookSettings};
 pub use owner::EtcdOwner;
 pub(crate) use owner::static_pod;
-use protocol::{limits::SLOTS_MAX, url::MemberUrl};
+use protocol::{
+    limits::{SLOTS_MAX, Timers},
+    url::MemberUrl,
+};
 pub use settings::Settings;
 pub use shown::{SettingDocument, shown};
 pub use snapshots::SnapshotKeySettings;
@@ -156,8 +158,6 @@ pub(crate) fn refuse_flaws(values: &SourcedValues) -> Result<(), Problem> {
 /// [`Code::Usage`](crate::exit::Code::Usage), with a sentence that names the variable.
 pub fn parse_settings(env: &Environment) -> Result<Settings, Problem> {
     names::refuse_unknown(env)?;
-    table::RESTORE.read(env)?; // the released `Settings` has no field for it
-    pod::read(env)?;
     let settings = read(env, true)?;
     seats::check(env, &settings.seats)?;
     Ok(settings)
@@ -184,6 +184,8 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
     let etcd_args = optional("REQUORUM_ETCD_ARGS", "");
     // etcd ignores all flags but the one that names the file
     let etcd_args = if etcd_file.is_some() { String::new() } else { etcd_args };
+    let timers = table::TIMERS.read(env)?;
+    let is_set = |names: [&str; 2]| names.iter().any(|name| env.contains_key(*name));
     Ok(Settings {
         data_dir,
         state_dir,
@@ -201,6 +203,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         lock: choices::lock(env, is_azure)?,
         allows_not_atomic: table::NOT_ATOMIC.read(env)?,
         owner,
+        pod: pod::read(env)?,
         etcd_dir: tools::etcd_dir(env, copied),
         etcd_args: etcd_args.split_whitespace().map(ToOwned::to_owned).collect(),
         etcd_environment: etcd_environment(env),
@@ -209,7 +212,8 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         user: etcd_tls::user(env)?,
         cloud: identity::cloud(env, &instance, is_azure)?,
         instance,
-        timers: snapshots::timed(env, limited(env, table::TIMERS.read(env)?)?)?,
+        timers: snapshots::timed(env, limited(env, timers)?)?,
+        rehearsal_interval: snapshots::rehearsals(env)?,
         incremental: table::FORMAT.read(env)?,
         export: snapshots::export(env, &snapshot_keys)?,
         snapshot_keys,
@@ -218,7 +222,9 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         prunes: table::PRUNE.read(env)?,
         restart_means: table::RESTART_MEANS.read(env)?,
         prepares: table::PREPARE.read(env)?,
-        confirms_early: !choices::CLUSTER_LIMIT.iter().any(|name| env.contains_key(*name)),
+        confirms_early: !is_set(choices::CLUSTER_LIMIT),
+        replaces_early: !is_set(choices::MEMBER_LIMIT) && timers == Timers::PRODUCTION,
+        survivor_first: table::RESTORE.read(env)?,
         slows: table::PACE.read(env)?,
         threshold: table::THRESHOLD.read(env)?,
         min_members: number(env, "REQUORUM_MIN_MEMBERS", 1..=SLOTS_MAX as u64)?.map(|n| n as usize),
@@ -378,7 +384,6 @@ fn etcd_environment(env: &Environment) -> Vec<(String, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::limits::Timers;
 
     fn valid() -> Environment {
         let pairs = [
@@ -403,6 +408,18 @@ mod tests {
     }
 
     #[test]
+    fn a_limit_that_is_set_applies_even_if_it_is_the_default() {
+        let is_early_with = |name: &str, value: &str| {
+            let mut env = valid();
+            env.insert(name.into(), value.into());
+            parse_settings(&env).expect("sound").replaces_early
+        };
+        assert!(is_early_with("REQUORUM_TIMERS", "production"));
+        assert_eq!(choices::MEMBER_LIMIT.map(|name| is_early_with(name, "600")), [false; 2]);
+        assert!(!is_early_with("REQUORUM_TIMERS", "quick"));
+    }
+
+    #[test]
     fn an_error_names_the_wrong_variable() {
         let cases = [
             ("ETCD_NAME", "etcd9"),
@@ -424,6 +441,7 @@ mod tests {
             ("REQUORUM_PACE", "slow"),
             ("REQUORUM_PREPARE", "always"),
             ("REQUORUM_RESTORE", "survivor"),
+            ("REQUORUM_REHEARSAL_INTERVAL", "8d"),
             ("REQUORUM_MIN_MEMBERS", "0"),
             ("REQUORUM_MAX_LOSS", "-1"),
         ];

@@ -17,7 +17,7 @@ const FOUNDING: &str = "REQUORUM_POD_FOUNDING";
 const SIGN_OFF: Choice<bool> = Choice("REQUORUM_POD_SIGN_OFF", &[("on", true), ("off", false)]);
 
 /// The pod of this agent.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {
     /// What starts etcd.
     pub sidecar: Sidecar,
@@ -35,7 +35,7 @@ pub(crate) enum Founding {
     From(String),
 }
 
-/// `None` outside such a pod. Making the [`Settings`](super::Settings) refuses invalid values.
+/// The pod, for code that must work although other settings are wrong or missing, as before `pod prepare` has written them.
 pub fn of(values: &SourcedValues) -> Option<Pod> {
     read(&values.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect()).ok()?
 }

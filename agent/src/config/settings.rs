@@ -1,6 +1,8 @@
 //! The settings of one node, once they are read and checked.
 
-use super::{operating::WebhookSettings, owner::EtcdOwner, snapshots::SnapshotKeySettings};
+use super::{
+    operating::WebhookSettings, owner::EtcdOwner, pod::Pod, snapshots::SnapshotKeySettings,
+};
 use agent_aws::{
     aws::{S3Access, proxy::Proxy},
     s3::encryption::Encryption,
@@ -8,6 +10,7 @@ use agent_aws::{
 use agent_host::{
     etcd::client::{Certificates, User},
     process::exec_config::ExecConfig,
+    service_kind::ServiceKind,
 };
 use agent_ports::store_url::StoreUrl;
 use protocol::{
@@ -16,6 +19,7 @@ use protocol::{
     limits::Timers,
     lock::LockKind,
     restart::RestartMeans,
+    time::Span,
     url::MemberUrl,
 };
 use std::path::PathBuf;
@@ -58,6 +62,8 @@ pub struct Settings {
     pub state_dir: PathBuf,
     /// `REQUORUM_SERVICE`: `systemd` or `exec`; by default `systemd` if a unit is named.
     pub owner: EtcdOwner,
+    /// `REQUORUM_POD_*`; `None` outside the pod of a StatefulSet.
+    pub pod: Option<Pod>,
     /// `REQUORUM_ETCD_DIR`: the directory of etcd and etcdutl; by default the first on `PATH`, else that of
     /// this program.
     pub etcd_dir: PathBuf,
@@ -79,6 +85,8 @@ pub struct Settings {
     /// `REQUORUM_SNAPSHOT_INTERVAL`, `REQUORUM_SNAPSHOT_EXPORT_INTERVAL`, `REQUORUM_SNAPSHOT_PEER_CHECK` and
     /// kube-aws's two failure limits.
     pub timers: Timers,
+    /// `REQUORUM_REHEARSAL_INTERVAL`: the time between two tests of a restore, default a day; zero if they are off.
+    pub rehearsal_interval: Span,
     /// `REQUORUM_SNAPSHOT_FORMAT`: `incremental` (default) or `full`.
     pub incremental: bool,
     /// `REQUORUM_SNAPSHOT_RECIPIENTS` and `REQUORUM_SNAPSHOT_IDENTITY_FILE`; by default snapshots are not
@@ -99,6 +107,10 @@ pub struct Settings {
     pub prepares: bool,
     /// `ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT` is not set, so an attempt may begin early.
     pub confirms_early: bool,
+    /// Neither `ETCDADM_MEMBER_FAILURE_PERIOD_LIMIT` nor the timers of drills are set, so a replacement may begin early.
+    pub replaces_early: bool,
+    /// `REQUORUM_RESTORE`: `together` (default), `survivor-first`.
+    pub survivor_first: bool,
     /// `REQUORUM_PACE`: `automatic` (default), `fast`.
     pub slows: bool,
     /// `REQUORUM_THRESHOLD`: `quorum` (default), `1/N`.
@@ -131,6 +143,14 @@ impl Settings {
     /// The unix socket by which the agent reaches etcd in quarantine.
     pub fn socket(&self) -> PathBuf {
         self.owner.kind().socket(&self.state_dir)
+    }
+
+    /// What starts and stops etcd.
+    pub fn service_kind(&self) -> &dyn ServiceKind {
+        match &self.pod {
+            Some(pod) => &pod.sidecar,
+            None => self.owner.kind(),
+        }
     }
 
     /// How an agent with these settings runs etcd.

@@ -5,8 +5,6 @@
 
 use super::{
     etcd_tls::USER,
-    restores::{rehearsal_interval, survivor_first},
-    snapshots::REHEARSAL_INTERVAL,
     table::{self, SETTINGS, Secret},
 };
 use crate::config::{settings::Settings, sources::SourcedValues};
@@ -35,8 +33,6 @@ pub fn shown(settings: &Settings, sourced: &SourcedValues) -> Vec<SettingDocumen
     for (name, value) in in_force(settings) {
         rows.insert(name.to_owned(), value);
     }
-    rows.insert(REHEARSAL_INTERVAL.into(), format!("{}s", rehearsal_interval(sourced).0 / 1000));
-    rows.insert(table::RESTORE.0.into(), table::RESTORE.word(survivor_first(sourced)));
     let origin = |name: &str| sourced.get(name).map(|set| set.origin.clone());
     rows.into_iter()
         .map(|(name, value)| SettingDocument {

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 pub(crate) const BUNDLE_RECIPIENTS: &str = "REQUORUM_BUNDLE_RECIPIENTS";
 pub(super) const REHEARSAL_INTERVAL: &str = "REQUORUM_REHEARSAL_INTERVAL";
-pub(super) const DAY: Span = Span::seconds(24 * 3600);
+const DAY: Span = Span::seconds(24 * 3600);
 /// The maximum number of recipients. Each adds to the header of every encrypted object.
 const RECIPIENTS_MAX: usize = 100;
 
@@ -27,7 +27,6 @@ pub struct SnapshotKeySettings {
 
 /// Applies the configured snapshot intervals to the timers.
 pub(super) fn timed(env: &Environment, timers: Timers) -> Result<Timers, Problem> {
-    rehearsals(env)?;
     let set = |key, default| Ok::<Span, Problem>(duration(env, key)?.unwrap_or(default));
     Ok(Timers {
         snapshot: set("REQUORUM_SNAPSHOT_INTERVAL", timers.snapshot)?,

@@ -1,4 +1,4 @@
-//! The table of settings. To add one, add a row here, and read its value where the part that needs it is set up.
+//! The table of settings. To add one, add a row here and a field to [`Settings`].
 //!
 //! Variables of etcd and etcdctl need a row only if a column applies to them.
 
@@ -82,7 +82,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     text("REQUORUM_ETCD_DIR").flag(|f| &f.etcd_dir).shown(|s| s.etcd_dir.display().to_string()),
     text("REQUORUM_INSTANCE").gate().flag(|f| &f.instance).shown(|s| s.instance.0.clone()),
     text("REQUORUM_POD_CLUSTER"),
-    text("REQUORUM_POD_DIR"),
+    text("REQUORUM_POD_DIR").gate(),
     text("REQUORUM_POD_FOUNDING"),
     text("REQUORUM_POD_MANIFEST").gate(),
     text("REQUORUM_POD_NAMESPACE"),
@@ -102,7 +102,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     text("REQUORUM_SNAPSHOT_INTERVAL").yaml(SNAPSHOT, "interval").shown(|s| seconds(s.timers.snapshot) + "s"),
     text("REQUORUM_SNAPSHOT_PEER_CHECK").yaml(SNAPSHOT, "peerCheck").shown(|s| seconds(s.timers.peer_check) + "s"),
     list("REQUORUM_SNAPSHOT_RECIPIENTS").yaml(SNAPSHOT, "recipients"),
-    word(REHEARSAL_INTERVAL).yaml(SNAPSHOT, "rehearsalInterval"),
+    word(REHEARSAL_INTERVAL).yaml(SNAPSHOT, "rehearsalInterval").shown(|s| seconds(s.rehearsal_interval) + "s"),
     list(BUNDLE_RECIPIENTS),
     // repairs
     word("REQUORUM_CLOUD").yaml(RECOVERY, "cloud").shown(|s| cloud_name(s.cloud).into()),
@@ -113,7 +113,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     word(PACE.0).shown(|s| PACE.word(s.slows)),
     word(PREPARE.0).shown(|s| PREPARE.word(s.prepares)),
     word(RESTART_MEANS.0).yaml(RECOVERY, "restartMeans").shown(|s| RESTART_MEANS.word(s.restart_means)),
-    word(RESTORE.0),
+    word(RESTORE.0).shown(|s| RESTORE.word(s.survivor_first)),
     word(THRESHOLD.0).yaml(RECOVERY, "threshold").shown(|s| THRESHOLD.word(s.threshold)),
     word(TIMERS.0),
     text("ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT").shown(|s| seconds(s.timers.confirm)),

@@ -38,7 +38,7 @@ const START_LOCK: &str = "etcd.lock";
 const KEPT_ID: &str = "kept-id";
 
 /// `REQUORUM_POD_DIR`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sidecar(PathBuf);
 
 impl Sidecar {

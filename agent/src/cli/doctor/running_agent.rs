@@ -2,7 +2,7 @@
 
 use super::super::{Context, pod::adapt_hint, without_agent::open_cluster};
 use crate::{
-    config::{Settings, SettingsAtStart, pod},
+    config::{Settings, SettingsAtStart},
     local::{
         AgentRequest, client,
         doctor::{CheckOutcome, Finding},
@@ -17,7 +17,7 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Vec<Fin
     let mut problem =
         match client::ask_if_there::<StatusDocument>(&socket, &AgentRequest::Status).await {
             Ok(Some(status)) => {
-                return [Some(current_settings(context)), protection(status)]
+                return [Some(current_settings(context, settings)), protection(status)]
                     .into_iter()
                     .flatten()
                     .collect();
@@ -25,8 +25,8 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Vec<Fin
             Ok(None) => client::no_agent(&socket),
             Err(problem) => problem,
         };
-    if let Some(pod) = pod::of(&context.values) {
-        adapt_hint(&pod, &mut problem);
+    if let Some(pod) = &settings.pod {
+        adapt_hint(pod, &mut problem);
     }
     let is_adopted = incarnation(context, settings).await.is_some_and(|inc| inc > 0);
     vec![Finding::of("agent", warning_if(is_adopted), problem)]
@@ -46,7 +46,7 @@ async fn incarnation(context: &Context<'_>, settings: &Settings) -> Option<u64> 
     Some(read_cluster_record(&executor, uid).await.ok()??.inc)
 }
 
-fn current_settings(context: &Context<'_>) -> Finding {
+fn current_settings(context: &Context<'_>, settings: &Settings) -> Finding {
     let ok = |text| Finding::new("agent", CheckOutcome::Ok, text);
     match SettingsAtStart::read(&context.state_dir).map(|record| record.changed()) {
         None => ok("running; it has not recorded its settings, so they were not compared"),
@@ -54,7 +54,7 @@ fn current_settings(context: &Context<'_>) -> Finding {
         Some(Ok(names)) => {
             let names = Vec::from_iter(names).join(", ");
             let text = format!("the running agent's settings differ from the files: {names}");
-            let restart = pod::of(&context.values).map_or_else(
+            let restart = settings.pod.as_ref().map_or_else(
                 || "systemctl restart requorum".into(),
                 |it| format!("kubectl -n {} delete pod {}", it.settings.namespace, it.name),
             );
