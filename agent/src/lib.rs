@@ -1,19 +1,24 @@
 //! Requorum's command line, and the place where the parts of an agent are put together.
 //!
-//! In reading order: exit codes and failures ([`exit`]), settings ([`config`]), the agent's socket ([`local`]), the
-//! verbs ([`cli`]) and their output ([`render`]). [`exit`], [`ports`], [`adapters`], [`driver`] and [`report`] come
-//! from the crates beside this one. Crate `protocol` decides what to do.
+//! In reading order: the settings ([`config`]), the agent's socket ([`local`]), the verbs ([`cli`]), their output
+//! ([`render`]), and [`main`], which joins them.
 
 pub mod config;
-pub mod ports;
-pub mod adapters;
+mod installer;
 pub mod local;
-pub mod logging;
 mod bundle;
 pub mod cli;
 pub mod render;
-mod compat;
+mod program;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod readers;
 
+pub use program::main;
+
+pub use agent_ports as ports;
 pub use agent_runtime::{driver, exit, report};
+/// The implementations of the ports.
+pub mod adapters {
+    pub use agent_aws::{aws, clock, dynamodb, kubernetes, s3, webhook};
+    pub use agent_host::{disk, etcd, pod, process, systemd, wal};
+}

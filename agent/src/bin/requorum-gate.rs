@@ -1,10 +1,8 @@
 //! The program `requorum-gate`: the first process of etcd's container in a pod. `build.rs` links it
 //! statically, because etcd's images have no C library.
 
-use agent::{
-    adapters::pod::{files::GateFiles, gate, sidecar::Sidecar},
-    config::instance_or_default,
-};
+use agent::config::instance_or_default;
+use agent_host::pod::{files::GateFiles, gate, sidecar::Sidecar};
 use std::{error::Error, process::ExitCode};
 
 const USAGE: &str = "usage: requorum-gate STATE-DIR RUNTIME-DIR etcd [FLAG...]; `requorum setup` writes this command";

@@ -1,13 +1,15 @@
 //! The content of a bundle, and how it is signed and encrypted (docs/reference/bundle.md#format).
 
-use crate::exit::{Code, Problem};
 use age::x25519::{Identity, Recipient};
 use agent_host::pod::{
     api_server::ApiServer,
     control_plane::{authority, placing},
 };
 use agent_ports::limits;
-use agent_runtime::commands::keys::kube::{encryption::Encryption, storage::Storage};
+use agent_runtime::{
+    commands::keys::kube::{encryption::Encryption, storage::Storage},
+    exit::{Code, Problem},
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 use std::{

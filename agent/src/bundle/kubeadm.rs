@@ -7,11 +7,13 @@ use crate::{
         new_node::{self, KUBELET_FILE, NewNode},
     },
     config::StaticPod,
-    exit::{Code, Problem},
     render::{self, OutputFormat},
+};
+use agent_runtime::{
+    commands::rebuild::ControlPlane,
+    exit::{Code, Problem},
     report::overview::OverviewDocument,
 };
-use agent_runtime::commands::rebuild::ControlPlane;
 use async_trait::async_trait;
 use protocol::reason::ReasonCode;
 use serde::{Deserialize, Serialize};

@@ -4,10 +4,7 @@ use super::{
     format::{Bundle, INHERITED},
     saving::KUBEADM_FILE,
 };
-use crate::{
-    config::{SourcedValues, StaticPod},
-    exit::{Code, Problem},
-};
+use crate::config::{SourcedValues, StaticPod};
 use agent_host::pod::{
     api_server::ApiServer,
     control_plane::{
@@ -17,6 +14,7 @@ use agent_host::pod::{
     },
 };
 use agent_ports::limits;
+use agent_runtime::exit::{Code, Problem};
 use clap::Args;
 use serde_json::{Value, json};
 use std::{

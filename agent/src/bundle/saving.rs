@@ -1,14 +1,11 @@
 //! Saves this node's bundle whenever it changes. No recovery waits for that, and no version is replaced or deleted.
 
 use super::format::{Base64, Bundle, FOLDER, INHERITED, identities};
-use crate::{
-    config::{EtcdOwner, Settings, SourcedValues, StaticPod, snapshots::BUNDLE_RECIPIENTS},
-    driver::Executor,
-    report::bundle::BundleDocument,
-};
+use crate::config::{EtcdOwner, Settings, SourcedValues, StaticPod, snapshots::BUNDLE_RECIPIENTS};
 use age::x25519::Recipient;
 use agent_host::pod::control_plane::{authority, files::ControlPlaneFiles};
 use agent_ports::{etcd::MemberEndpoint, limits, object_store::PutOutcome};
+use agent_runtime::{driver::Executor, report::bundle::BundleDocument};
 use protocol::cluster::Digest;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use tokio::time::{Instant, sleep};

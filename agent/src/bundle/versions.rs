@@ -4,14 +4,12 @@ use super::{
     format::{Bundle, FOLDER, Rejection, identities},
     saving::time_of,
 };
-use crate::{
-    exit::{Code, Problem},
-    report::units::moment,
-};
 use agent_host::pod::control_plane::authority;
 use agent_ports::{limits, object_store::StoreError};
-use agent_runtime::commands::{
-    catalog::SnapshotCatalog, keys::kube::samples::Samples, stores::store_problem,
+use agent_runtime::{
+    commands::{catalog::SnapshotCatalog, keys::kube::samples::Samples, stores::store_problem},
+    exit::{Code, Problem},
+    report::units::moment,
 };
 use futures_util::{StreamExt as _, stream};
 use protocol::manifest::Manifest;

@@ -3,11 +3,21 @@
 //!
 //! The functions that describe why an agent can't start are here too, because `doctor` reports the same.
 
-pub use agent_runtime::commands::stores::store_problem;
-
 use crate::{
     bundle::saving::BundleSaver,
     config::{EtcdOwner, Settings, SourcedValues, boot_id},
+    local::{
+        http::StatusPages,
+        server::{self, StatusSource},
+    },
+    render,
+};
+use agent_ports::{
+    node_checks::NodeChecks, object_store::StoreError, rehearser::Rehearser, service::NotOwned,
+    snapshots::SnapshotError, watchdog::Watchdog,
+};
+use agent_runtime::{
+    commands::stores::store_problem,
     driver::{
         Executor, NodeConfig, Ports,
         background::{self, BackgroundSettings},
@@ -17,18 +27,8 @@ use crate::{
         store_probe::{ProbeError, ProbedStore},
     },
     exit::{Code, Problem},
-    local::{
-        http::StatusPages,
-        server::{self, StatusSource},
-    },
-    ports::{
-        object_store::StoreError, service::NotOwned, snapshots::SnapshotError, watchdog::Watchdog,
-    },
-    render,
     report::{bundle::BundleDocument, cost::RequestCounter},
 };
-use agent_ports::node_checks::NodeChecks;
-use agent_ports::rehearser::Rehearser;
 use protocol::{
     cluster::Nonce,
     coordinator::Policy,
@@ -167,9 +167,9 @@ pub async fn run(
     }
     agent = agent.with_readiness(Some(node_checks));
     let source = StatusSource::of(messages.clone(), agent.executor());
-    tokio::spawn(server::serve_from(listener, source.clone()));
+    tokio::spawn(server::serve(listener, source.clone()));
     if let Some(address) = settings.listen.clone() {
-        tokio::spawn(listen(address, StatusPages { source, metrics: render::full_metrics_text }));
+        tokio::spawn(listen(address, StatusPages { source, metrics: render::metrics_text }));
     }
     let (stop, stopped) = oneshot::channel();
     tokio::spawn(async move {

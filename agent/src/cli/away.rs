@@ -5,12 +5,14 @@ use super::{
     without_agent::open_founded_cluster, witness::record,
 };
 use crate::{
-    driver::Executor,
-    exit::{Code, Problem},
     local::{AgentRequest, client},
     render,
 };
-use agent_runtime::commands::{stores::read_table, witness::WitnessCommand};
+use agent_runtime::{
+    commands::{stores::read_table, witness::WitnessCommand},
+    driver::Executor,
+    exit::{Code, Problem},
+};
 use clap::Args;
 use protocol::{coordinator::Mode, registry::ClusterRecord};
 use std::time::Duration;

@@ -10,6 +10,14 @@ use super::{
     waking::wake_agents,
 };
 use crate::{
+    local::{
+        AgentRequest, SignedRequest, client,
+        documents::StatusDocument,
+        server::{self, StatusSource},
+    },
+    render,
+};
+use agent_runtime::{
     driver::{
         Executor,
         background::with_probes,
@@ -17,12 +25,6 @@ use crate::{
         run::Agent,
     },
     exit::Problem,
-    local::{
-        AgentRequest, SignedRequest, client,
-        documents::FullStatus,
-        server::{self, StatusSource},
-    },
-    render,
 };
 use serde::de::DeserializeOwned;
 use std::{path::PathBuf, time::Duration};
@@ -127,7 +129,7 @@ impl ClusterClient {
     }
 
     /// Asks for the status. `reads_bucket`: with the newest snapshot in the bucket, which costs a listing.
-    pub(super) async fn full_status(&self, reads_bucket: bool) -> Result<FullStatus, Problem> {
+    pub(super) async fn status(&self, reads_bucket: bool) -> Result<StatusDocument, Problem> {
         self.send(SignedRequest { reads_bucket, ..SignedRequest::new(&AgentRequest::Status) }).await
     }
 

@@ -1,9 +1,7 @@
 //! Asks the operator at the terminal before a command changes something.
 
-use crate::{
-    exit::{Code, Problem},
-    render::{self, OutputFormat},
-};
+use crate::render::{self, OutputFormat};
+use agent_runtime::exit::{Code, Problem};
 use std::io::{self, IsTerminal as _};
 
 /// Succeeds if the answer is yes. `undone`: what is true otherwise, such as "nothing was written".

@@ -1,10 +1,10 @@
 //! `status --cost`: the agents report their requests, and this command lists the bucket.
 
-use super::{Context, agent::store_problem, operator_commands::show};
-use crate::{
+use super::{Context, operator_commands::show};
+use crate::{local::documents::StatusDocument, render};
+use agent_runtime::{
+    commands::stores::store_problem,
     exit::Problem,
-    local::documents::FullStatus,
-    render,
     report::{
         storage::{OldVersions, old_versions},
         storage_cost::{StorageCost, StoredObjects},
@@ -15,7 +15,7 @@ use protocol::wire::Keys;
 /// With `watch` the bucket is still listed only once, because listings cost money.
 pub(super) async fn run(context: &Context<'_>, watch: Option<u64>) -> Result<(), Problem> {
     let measured = measure(context).await.map_err(|problem| problem.clause());
-    let print = |FullStatus { released: status, .. }: &FullStatus, output| {
+    let print = |status: &StatusDocument, output| {
         let known = status.overview.as_ref().map(|it| it.storage.clone()).unwrap_or_default();
         let storage = measured.clone().map(|(stored, versions, export_every)| {
             StorageCost::new(stored, versions, known.is_pruned == Some(true), export_every)

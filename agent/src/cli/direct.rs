@@ -5,15 +5,14 @@ pub(super) mod connection;
 
 use super::Context;
 use crate::{
-    exit::{Code, Problem},
     local::{
-        check::{CheckDocument, ClustersDocument, MemberCheckDocument},
+        check::{CheckDocument, MemberCheckDocument},
         documents::AlarmDocument,
-        extended::Extended,
     },
-    ports::etcd::EtcdError,
     render,
 };
+use agent_ports::etcd::EtcdError;
+use agent_runtime::exit::{Code, Problem};
 use connection::{Members, not_allowed};
 
 fn call_failed(error: EtcdError) -> Problem {
@@ -37,6 +36,8 @@ fn document(members: &Members) -> CheckDocument {
     let all = members.all.iter().cloned();
     CheckDocument::new(
         all.map(|it| MemberCheckDocument::new(it.name, it.client_url, &it.answer)).collect(),
+        members.cluster_id,
+        members.clusters(),
     )
 }
 
@@ -54,8 +55,7 @@ pub(super) async fn check(context: &Context<'_>) -> Result<(), Problem> {
     if identified.is_err() {
         check.verdict = if clusters.len() > 1 { "two-clusters" } else { "another-cluster" };
     }
-    let ids = ClustersDocument::new(members.cluster_id, clusters);
-    render::check_with_clusters(&Extended::new(check.clone(), ids), context.output);
+    render::check(&check, context.output);
     identified?;
     let all = check.members.len();
     let healthy = check.members.iter().filter(|member| member.linearizable).count();

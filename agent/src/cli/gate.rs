@@ -7,15 +7,13 @@
 //! [`start::decide`] decides.
 
 use super::{Context, restarting};
-use crate::{
-    cli::without_agent::open_cluster,
-    config::Settings,
+use crate::{cli::without_agent::open_cluster, config::Settings, render};
+use agent_ports::{permits::StartPermits, service::ServiceError};
+use agent_runtime::{
+    commands::stores,
     driver::{Executor, decide_at_gate},
     exit::{Code, Problem},
-    ports::{permits::StartPermits, service::ServiceError},
-    render,
 };
-use agent_runtime::commands::stores;
 use protocol::{
     boot::StartDecision,
     observation::{MemberData, PersistentState},

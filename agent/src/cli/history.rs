@@ -1,17 +1,13 @@
 //! `history`: what happened to this cluster. It needs only the bucket, so it works while the lock table is down.
 
-use super::{
-    Context,
-    agent::{node_config, store_problem},
-    without_agent::not_founded,
-};
-use crate::{
+use super::{Context, agent::node_config, without_agent::not_founded};
+use crate::render;
+use agent_ports::object_store::StoreError;
+use agent_runtime::{
+    commands::stores::{discover, store_problem},
     exit::{Code, Problem},
-    ports::object_store::StoreError,
-    render,
     report::history::EventKind,
 };
-use agent_runtime::commands::stores::discover;
 use clap::Args;
 use protocol::reason::ReasonCode;
 

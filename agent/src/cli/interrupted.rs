@@ -3,8 +3,8 @@
 //! Dropping the verb's work removes its files and child processes. `main` waits until its uploads are
 //! aborted.
 
-use crate::exit::{Code, Problem};
 pub use agent_host::process::hangup::hung_up;
+use agent_runtime::exit::{Code, Problem};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::{future::Future, io};
 use tokio::signal::unix::{SignalKind, signal};

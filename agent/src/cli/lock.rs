@@ -3,28 +3,23 @@
 use super::Context;
 use crate::{
     cli::{
-        agent::{store_problem, unproven},
+        agent::unproven,
         waking::wake_agents,
         without_agent::{open_founded_cluster, registry_lost},
     },
     config::Settings,
+    render,
+};
+use agent_ports::object_store::StoreError;
+use agent_runtime::{
+    commands::{lock_table::moving::LockMove, stores::store_problem},
     driver::{
         lock::Locks,
         store_probe::{probe_lock, refuse_global},
     },
     exit::{Code, Problem},
-    ports::object_store::StoreError,
-    render,
 };
-use agent_runtime::commands::lock_table::moving::LockMove;
 use protocol::lock::LockKind;
-
-#[derive(Clone, Copy, Debug, Default, clap::Args)]
-pub(super) struct DryRunFlag {
-    /// Only show what would happen, or what would prevent it
-    #[arg(long)]
-    pub(super) dry_run: bool,
-}
 
 pub(super) async fn create_table(context: &Context<'_>) -> Result<(), Problem> {
     let settings = context.settings()?;
@@ -70,7 +65,7 @@ pub(super) async fn is_table_missing(locks: &Locks) -> bool {
 pub(super) async fn move_lock(
     context: &Context<'_>,
     to: LockKind,
-    DryRunFlag { dry_run }: DryRunFlag,
+    dry_run: bool,
 ) -> Result<(), Problem> {
     let settings = context.settings()?;
     if to == LockKind::DynamoDb && super::azure::is_used(settings) {

@@ -3,10 +3,9 @@
 //! Verbs that only ask etcd are in `direct`. Verbs that need the state of the cluster go through
 //! `cluster_client`, which asks the agent of this node or, if none runs, reads the stores itself.
 //! `without_agent` and `snapshot` work on the stores directly. `gate` and `restarting` decide whether etcd
-//! may start. [`etcdadm`] accepts the verbs by their old names.
+//! may start.
 
-pub mod etcdadm;
-mod arguments;
+pub mod parsing;
 mod azure;
 mod help;
 mod times;
@@ -39,32 +38,38 @@ pub mod agent;
 
 pub use doctor::readiness::node_checks;
 
-#[allow(deprecated)]
-pub use crate::compat::{run, run_with};
 use crate::{
     config::{Settings, SourcedValues, flags::Flags, shown},
+    local::{AgentRequest, operator_name},
+    render::{self, OutputFormat},
+};
+use agent_ports::{
+    clock::Clock,
+    etcd::Etcd,
+    machine::Machine,
+    old_members::OldMembers,
+    permits::StartPermits,
+    preflight::{BucketChecks, DiskFacts},
+    service::NotOwned,
+    snapshots::Snapshots,
+};
+use agent_runtime::{
     driver::{Executor, NodeConfig, Ports},
     exit::{Code, Problem},
-    ports::{
-        clock::Clock,
-        etcd::Etcd,
-        machine::Machine,
-        old_members::OldMembers,
-        permits::StartPermits,
-        preflight::{BucketChecks, DiskFacts},
-        service::NotOwned,
-        snapshots::Snapshots,
-    },
-    render::{self, OutputFormat},
     report::progress::ProgressMeter,
 };
-pub use arguments::AddedFlags;
 use async_trait::async_trait;
 use clap::{
     CommandFactory as _, Parser, Subcommand,
     builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser},
 };
 pub use gate::decide_for_pod;
+
+/// Where the tests of the pages find the parser.
+pub mod etcdadm {
+    pub use super::CommandLine;
+}
+use kube::KubeVerb;
 use protocol::{divergence::OtherDataDir, lock::LockKind};
 use std::{path::PathBuf, sync::Arc};
 
@@ -75,7 +80,7 @@ use std::{path::PathBuf, sync::Arc};
     version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("REQUORUM_COMMIT"), ")"),
     after_help = "Flags override the environment, which overrides files such as /etc/requorum/environment.\n--help lists the flags, docs/reference/configuration.md all settings.\n\nExit codes: 0 done, 1 failed, 2 invalid usage or setting, 10 no snapshot, 11 held by another agent, 12 refused,\n13 paused, 14 not everything was deleted, 15 store unreachable, 16 store ignores conditions, 17 belongs to another\ncluster, 18 no agent, 20 degraded, 21 no quorum, 22 warnings, 23 not everything was checked, 24 an agent can't work\nhere, 255 fenced. Any other code is a failure. docs/reference/cli.md explains them."
 )]
-pub struct Cli {
+pub struct CommandLine {
     /// The verb.
     #[command(subcommand)]
     pub verb: Verb,
@@ -90,61 +95,9 @@ pub struct Cli {
     pub flags: Flags,
 }
 
-/// Which verb takes which group of flags.
-const FLAG_GROUPS: &[arguments::FlagGroup] = &[
-    ("restore", <restore::KeepFlag as clap::Args>::augment_args),
-    ("restore", <wait::WaitFlags as clap::Args>::augment_args),
-    ("snapshot", <snapshot::ForAgentFlag as clap::Args>::augment_args),
-    ("generate", generating::iam::PreviousFlag::add_to_iam),
-    ("move-lock", <lock::DryRunFlag as clap::Args>::augment_args),
-    ("repair-table", <repair_table::RepairFlags as clap::Args>::augment_args),
-    ("join", <wait::WaitFlags as clap::Args>::augment_args),
-    ("remove", <wait::WaitFlags as clap::Args>::augment_args),
-    ("replace", <wait::WaitFlags as clap::Args>::augment_args),
-];
-
-// The verbs of optional features. clap would describe the program with a doc comment.
-#[derive(Debug, Subcommand)]
-enum FeatureVerb {
-    /// Let either of two nodes or two sites go on without the other
-    #[command(subcommand)]
-    Witness(witness::WitnessVerb),
-    /// Take this node out of etcd's voters until it reboots, in witness mode
-    Away(away::AwayFlags),
-    /// Bring deleted Kubernetes objects back, or rebuild a lost control plane
-    #[command(subcommand)]
-    Kube(kube::KubeVerb),
-    /// Prepare the pod of a StatefulSet, or let its volume start etcd
-    #[command(subcommand)]
-    Pod(pod::PodVerb),
-}
-
-impl AddedFlags {
-    /// Whether the verb of a feature takes only the settings of the stores, and a temporary directory.
-    pub fn runs_as_on_a_workstation(&self, values: &SourcedValues) -> bool {
-        let Some(FeatureVerb::Kube(verb)) = self.verb() else { return false };
-        match verb {
-            kube::KubeVerb::Deleted(_) => crate::config::is_workstation(values),
-            kube::KubeVerb::Undelete(_) => false,
-            // The node's own files may be missing. A rebuild reads two clusters, and the state directory must belong to one.
-            kube::KubeVerb::Rebuild(_) | kube::KubeVerb::Extract(_) => true,
-        }
-    }
-
-    /// The `--region` of the verb of a feature.
-    pub fn region(&self) -> Option<String> {
-        let Some(FeatureVerb::Kube(verb)) = self.verb() else { return None };
-        match verb {
-            kube::KubeVerb::Rebuild(flags) => flags.region,
-            kube::KubeVerb::Extract(flags) => flags.region,
-            kube::KubeVerb::Deleted(_) | kube::KubeVerb::Undelete(_) => None,
-        }
-    }
-}
-
-/// The definition of the whole command line: [`Cli`], the verbs of features, and the groups of flags.
+/// The definition of the whole command line, with its help.
 pub fn command() -> clap::Command {
-    help::arrange(arguments::add(FeatureVerb::augment_subcommands(Cli::command()), FLAG_GROUPS))
+    help::arrange(CommandLine::command())
 }
 
 /// How log lines are written.
@@ -179,7 +132,6 @@ pub enum Verb {
         /// Show what the cluster's requests and storage cost instead
         #[arg(long, conflicts_with = "exit_code")]
         cost: bool,
-        /// How often to repeat it.
         #[command(flatten)]
         watch: WatchFlag,
     },
@@ -199,8 +151,13 @@ pub enum Verb {
         timer: bool,
     },
     /// List, inspect, verify, get, adopt, prune and rehearse snapshots
-    #[command(subcommand)]
-    Snapshot(snapshot::SnapshotVerb),
+    Snapshot {
+        /// How the agent runs `rehearse`.
+        #[arg(long, hide = true, value_parser = ["verify", "rehearse"])]
+        for_agent: Option<String>,
+        #[command(subcommand)]
+        verb: snapshot::SnapshotVerb,
+    },
     /// Show the keys of past revisions, and write them back without downtime
     #[command(subcommand)]
     Keys(keys::KeysVerb),
@@ -213,13 +170,14 @@ pub enum Verb {
         /// Reason to record with the command
         #[arg(long, value_parser = reason(), default_value = "asked for by an operator")]
         because: String,
+        #[command(flatten)]
+        wait: wait::WaitFlags,
     },
     /// Add this node to the cluster: first as a learner, then as a voter
     Join {
         /// Take the place of this member; without a quorum, its machine must be attested first
         #[arg(long, value_name = "NAME")]
         replaces: Option<String>,
-        /// Reason and dry run.
         #[command(flatten)]
         flags: MemberFlags,
     },
@@ -227,7 +185,6 @@ pub enum Verb {
     Remove {
         /// Name of the member
         name: String,
-        /// Reason and dry run.
         #[command(flatten)]
         flags: MemberFlags,
     },
@@ -287,12 +244,15 @@ pub enum Verb {
     /// Create the lock table if it does not exist (on-demand billing)
     CreateTable,
     /// Bring the lock table up to date after it was restored from an older backup
-    RepairTable,
+    RepairTable(repair_table::RepairFlags),
     /// Move the lock table from DynamoDB into the bucket, or back; etcd and the agents keep running
     MoveLock {
         /// The destination store
         #[arg(value_name = "STORE", ignore_case = true, value_parser = lock_kind())]
         to: LockKind,
+        /// Only show what would happen, or what would prevent it
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Find etcd's unit, then show and write its gate and this node's settings; restarts nothing
     Setup(setup::SetupFlags),
@@ -311,14 +271,45 @@ pub enum Verb {
     Compact,
     /// Defragment this node's member
     Defrag,
+    /// Let either of two nodes or two sites go on without the other
+    #[command(subcommand)]
+    Witness(witness::WitnessVerb),
+    /// Take this node out of etcd's voters until it reboots, in witness mode
+    Away(away::AwayFlags),
+    /// Bring deleted Kubernetes objects back, or rebuild a lost control plane
+    #[command(subcommand)]
+    Kube(KubeVerb),
+    /// Prepare the pod of a StatefulSet, or let its volume start etcd
+    #[command(subcommand)]
+    Pod(pod::PodVerb),
 }
 
 impl Verb {
-    /// Whether it works with the settings of the bucket alone.
-    pub const fn only_reads_the_bucket(&self) -> bool {
-        matches!(self, Self::History(_) | Self::Generate(generating::Generate::Iam { .. }))
-            || matches!(self, Self::Keys(verb) if verb.is_offline())
-            || matches!(self, Self::Snapshot(verb) if !verb.writes())
+    /// Whether it takes only the settings of the stores, and a temporary directory.
+    pub fn runs_as_on_a_workstation(&self, values: &SourcedValues) -> bool {
+        let only_reads_the_bucket = matches!(
+            self,
+            Self::History(_)
+                | Self::Generate(generating::Generate::Iam { .. })
+                | Self::Kube(KubeVerb::Deleted(_))
+        ) || matches!(self, Self::Keys(verb) if verb.is_offline())
+            || matches!(self, Self::Snapshot { verb, .. } if !verb.writes());
+        // The node's own files may be missing. A rebuild reads two clusters, and the state directory must belong to one.
+        matches!(self, Self::Kube(KubeVerb::Rebuild(_) | KubeVerb::Extract(_)))
+            || (only_reads_the_bucket && crate::config::is_workstation(values))
+    }
+
+    /// The `--region` of a verb that needs the stores before any file names their region.
+    pub fn region(&self) -> Option<&str> {
+        if let Self::Setup(flags) = self {
+            return flags.region.as_deref();
+        }
+        let Self::Kube(verb) = self else { return None };
+        match verb {
+            KubeVerb::Rebuild(flags) => flags.region.as_deref(),
+            KubeVerb::Extract(flags) => flags.region.as_deref(),
+            KubeVerb::Deleted(_) | KubeVerb::Undelete(_) => None,
+        }
     }
 }
 
@@ -331,6 +322,8 @@ pub struct MemberFlags {
     /// Only show what would happen, or what would prevent it
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    wait: wait::WaitFlags,
 }
 
 /// Repeats a verb.
@@ -359,8 +352,8 @@ fn reason() -> NonEmptyStringValueParser {
 }
 
 fn pause_time(text: &str) -> Result<u64, &'static str> {
-    let seconds =
-        crate::report::units::seconds(text).filter(|seconds| (1..=365 * 86_400).contains(seconds));
+    let seconds = agent_runtime::report::units::seconds(text)
+        .filter(|seconds| (1..=365 * 86_400).contains(seconds));
     seconds.ok_or("expected a duration such as `90s`, `1h30m` or `2d`, at most a year")
 }
 
@@ -383,33 +376,19 @@ pub trait PortFactory: Send + Sync {
     /// The data directory and the stored state of this machine. No store is asked.
     fn machine(&self, settings: &Settings) -> Arc<dyn Machine>;
     /// A client for the etcd of these settings. No store is asked.
-    fn etcd(&self, _settings: &Settings) -> Option<Arc<dyn Etcd>> {
-        None
-    }
+    fn etcd(&self, settings: &Settings) -> Arc<dyn Etcd>;
     /// Whether the other members would accept etcd's peer certificate; `None` if there is none to check.
-    fn peer_certificate(&self, _settings: &Settings) -> Option<Result<(), String>> {
-        None
-    }
+    fn peer_certificate(&self, settings: &Settings) -> Option<Result<(), String>>;
     /// Who signed etcd's peer certificate, and whom etcd trusts.
-    fn peer_trust(&self, _settings: &Settings) -> Result<protocol::checks::PeerTrust, String> {
-        Ok(protocol::checks::PeerTrust::default())
-    }
+    fn peer_trust(&self, settings: &Settings) -> Result<protocol::checks::PeerTrust, String>;
     /// Whether etcd could load its certificates at its next start; `None` if it has none.
-    fn certificates(&self, _settings: &Settings) -> Option<Result<(), String>> {
-        None
-    }
-    /// Writes and syncs a file in the data directory and in the state directory; `None` if that can't be tried.
-    async fn try_writes(&self, _settings: &Settings) -> Option<Result<(), String>> {
-        None
-    }
+    fn certificates(&self, settings: &Settings) -> Option<Result<(), String>>;
+    /// Writes and syncs a file in the data directory and in the state directory.
+    async fn try_writes(&self, settings: &Settings) -> Result<(), String>;
     /// The bytes on the data volume that a restore would free or use.
-    fn temporary_bytes(&self, _settings: &Settings) -> u64 {
-        0
-    }
+    fn temporary_bytes(&self, settings: &Settings) -> u64;
     /// Another data directory in which this node's etcd has run. No store is asked.
-    fn other_data_dir(&self, _settings: &Settings) -> Option<OtherDataDir> {
-        None
-    }
+    fn other_data_dir(&self, settings: &Settings) -> Option<OtherDataDir>;
     /// etcd's tools for snapshot files. No store is asked.
     fn snapshots(&self, settings: &Settings) -> Arc<dyn Snapshots>;
     /// The old members of this node.
@@ -428,9 +407,7 @@ pub trait PortFactory: Send + Sync {
     /// What the agent and etcd's unit pass to each other; `None` if the agent starts etcd itself.
     fn permits(&self, settings: &Settings) -> Option<Arc<dyn StartPermits>>;
     /// The PersistentVolumeClaim with this name in the namespace of this pod.
-    async fn claim(&self, _name: &str) -> Result<agent_ports::machine::Claim, String> {
-        Err("this program does not reach Kubernetes".into())
-    }
+    async fn claim(&self, name: &str) -> Result<agent_ports::machine::Claim, String>;
 }
 
 /// What a verb needs: the settings, the output format, and the ways to etcd, the stores and this machine.
@@ -462,6 +439,11 @@ impl Context<'_> {
         self.settings.as_ref().map_err(Clone::clone)
     }
 
+    /// The name of a member; by default that of this node's.
+    fn name_or_own(&self, name: Option<String>) -> Result<String, Problem> {
+        name.map_or_else(|| Ok(self.settings()?.name.clone()), Ok)
+    }
+
     /// An executor whose long work [`Self::with_progress`] shows.
     async fn executor(&self, config: NodeConfig) -> Result<Executor, Problem> {
         let ports = self.factory.ports(self.settings()?).await?;
@@ -483,30 +465,16 @@ fn show_settings(context: &Context<'_>, origin: bool) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Runs any verb except `agent` and `setup`, which `main` runs. `verb` is `None` if `arguments` has the verb.
+/// Runs any verb except `agent` and `setup`, which need adapters of their own.
 ///
 /// # Errors
 /// Why the verb failed, with its exit code.
-pub async fn execute(
-    verb: Option<Verb>,
-    arguments: &AddedFlags,
-    context: &Context<'_>,
-) -> Result<(), Problem> {
-    match arguments.verb() {
-        Some(FeatureVerb::Witness(verb)) => return witness::run(context, &verb).await,
-        Some(FeatureVerb::Away(flags)) => return away::run(context, &flags).await,
-        Some(FeatureVerb::Kube(verb)) => {
-            return context.with_progress(kube::run(context, &verb)).await;
-        }
-        Some(FeatureVerb::Pod(verb)) => return pod::run(context, &verb).await,
-        None => {}
-    }
-    let verb = verb.ok_or_else(|| Problem::new(Code::Usage, "no verb was given"))?;
-    let wait = wait::Wait::prepare(context, &verb, arguments).await?;
+pub async fn execute(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
+    let wait = wait::Wait::prepare(context, &verb).await?;
     let mut source = None;
+    let send = |request| operator_commands::send_unless_interrupted(context, request);
     match verb {
-        Verb::Agent { .. } => Err(Problem::new(Code::Usage, "`main` runs the agent")),
-        Verb::Setup(_) => Err(Problem::new(Code::Usage, "`main` runs the setup")),
+        Verb::Agent { .. } | Verb::Setup(_) => unreachable!("the caller runs it"),
         Verb::Status { cost: true, watch, .. } => cost::run(context, watch.watch).await,
         Verb::Status { exit_code, watch, .. } => {
             operator_commands::status(context, exit_code, watch.watch).await
@@ -524,34 +492,46 @@ pub async fn execute(
         Verb::Reconfigure { .. } => gate::report(context).await,
         Verb::Doctor => doctor::run(context).await,
         Verb::Config(Config::Show { origin }) => show_settings(context, origin),
-        Verb::Generate(what) => generating::run(context, &what, arguments),
+        Verb::Generate(what) => generating::run(context, &what),
         Verb::CreateTable => lock::create_table(context).await,
-        Verb::MoveLock { to } => lock::move_lock(context, to, arguments.get()?).await,
-        Verb::RepairTable => repair_table::repair_table(context, arguments.get()?).await,
+        Verb::MoveLock { to, dry_run } => lock::move_lock(context, to, dry_run).await,
+        Verb::RepairTable(flags) => repair_table::repair_table(context, flags).await,
         Verb::MemberStatusSetStarted => Ok(()),
         Verb::Save { timer } => context.with_progress(without_agent::save(context, timer)).await,
-        Verb::Snapshot(what) => {
-            context.with_progress(snapshot::run(context, what, arguments.get()?)).await
+        Verb::Snapshot { verb, for_agent } => {
+            context.with_progress(snapshot::run(context, verb, for_agent)).await
         }
         Verb::Keys(what) => context.with_progress(keys::run(context, what)).await,
+        Verb::Kube(verb) => context.with_progress(kube::run(context, &verb)).await,
+        Verb::Witness(verb) => witness::run(context, &verb).await,
+        Verb::Away(flags) => away::run(context, &flags).await,
+        Verb::Pod(verb) => pod::run(context, &verb).await,
         Verb::Restore(flags) => {
-            source = context.with_progress(restore::run(context, flags, arguments.get()?)).await?;
-            Ok(())
+            context.with_progress(restore::run(context, flags)).await.map(|key| source = key)
         }
-        Verb::Replace { .. }
-        | Verb::Join { .. }
-        | Verb::Remove { .. }
-        | Verb::Rename { .. }
-        | Verb::Attest { .. }
-        | Verb::Approve { .. }
-        | Verb::Abort
-        | Verb::Pause { .. }
-        | Verb::Resume => {
-            let sent = operator_commands::send_command(context, verb);
-            let done =
-                "the command may have been recorded; `requorum history` shows whether it was";
-            interrupted::unless_interrupted(sent, done).await
+        Verb::Replace { name, because, .. } => {
+            send(AgentRequest::Replace { name: context.name_or_own(name)?, because }).await
         }
+        Verb::Attest { name, because } => {
+            send(AgentRequest::Attest { name, by: operator_name(), because }).await
+        }
+        Verb::Join { replaces, flags: MemberFlags { because, dry_run, .. } } => {
+            send(AgentRequest::Join { replaces, because, dry_run }).await
+        }
+        Verb::Remove { name, flags: MemberFlags { because, dry_run, .. } } => {
+            send(AgentRequest::Remove { name, because, dry_run }).await
+        }
+        Verb::Rename { old, new } => send(AgentRequest::Rename { old, new }).await,
+        Verb::Approve { attempt, question: None } => send(AgentRequest::Approve { attempt }).await,
+        Verb::Approve { attempt, question: Some(question) } => {
+            send(AgentRequest::ApproveQuestion { attempt, question }).await
+        }
+        Verb::Abort => send(AgentRequest::Abort).await,
+        Verb::Pause { because, seconds: None } => send(AgentRequest::Pause { because }).await,
+        Verb::Pause { because, seconds: Some(seconds) } => {
+            send(AgentRequest::PauseFor { because, seconds }).await
+        }
+        Verb::Resume => send(AgentRequest::Resume).await,
     }?;
     let Some(wait) = wait else { return Ok(()) };
     wait.finish(context, source.as_deref()).await

@@ -2,20 +2,17 @@
 //! `restore` and `pause`. All of them go through [`ClusterClient`].
 
 use super::{
-    Context, MemberFlags, Verb,
+    Context,
     direct::{alarm_problem, connection},
+    interrupted::unless_interrupted,
 };
 use crate::{
     bundle::kubeadm::Begun,
     cli::cluster_client::{ClusterClient, WatchTime},
-    exit::{Code, Problem},
-    local::{
-        AgentRequest, ReplyDocument,
-        documents::{FullStatus, StatusDocument},
-        operator_name,
-    },
+    local::{AgentRequest, ReplyDocument, documents::StatusDocument},
     render::{self, OutputFormat},
 };
+use agent_runtime::exit::{Code, Problem};
 use protocol::{coordinator::ClusterState, observation::probes::TWO_CLUSTERS, reason::ReasonCode};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -29,7 +26,7 @@ pub(super) async fn status(
     exit_code: bool,
     watch: Option<u64>,
 ) -> Result<(), Problem> {
-    let status = show(context, watch, !exit_code, render::full_status).await?;
+    let status = show(context, watch, !exit_code, render::status).await?;
     if exit_code { check_health(&status) } else { Ok(()) }
 }
 
@@ -38,20 +35,20 @@ pub(super) async fn show(
     context: &Context<'_>,
     watch: Option<u64>,
     reads_bucket: bool,
-    print: impl Fn(&FullStatus, OutputFormat),
+    print: impl Fn(&StatusDocument, OutputFormat),
 ) -> Result<StatusDocument, Problem> {
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let mut is_first = true;
     loop {
-        let mut status = client.full_status(reads_bucket).await?;
-        if let Some((begun, overview)) = Begun::read().zip(status.released.overview.as_mut()) {
+        let mut status = client.status(reads_bucket).await?;
+        if let Some((begun, overview)) = Begun::read().zip(status.overview.as_mut()) {
             begun.advise(overview);
         }
         if watch.is_some() {
             render::next_round(std::mem::take(&mut is_first), context.output);
         }
         print(&status, context.output);
-        let Some(seconds) = watch else { return Ok(status.released) };
+        let Some(seconds) = watch else { return Ok(status) };
         sleep(Duration::from_secs(seconds)).await;
     }
 }
@@ -118,16 +115,20 @@ fn exit_code_of(reason: &str) -> Option<Code> {
 }
 
 pub(super) async fn explain(context: &Context<'_>, watch: Option<u64>) -> Result<(), Problem> {
-    show(context, watch, true, render::full_explain).await.map(drop)
+    show(context, watch, true, render::explain).await.map(drop)
 }
 
 pub(super) async fn metrics(context: &Context<'_>) -> Result<(), Problem> {
-    show(context, None, false, render::full_metrics).await.map(drop)
+    show(context, None, false, render::metrics).await.map(drop)
 }
 
-/// Sends the command of a verb and prints the reply.
-pub(super) async fn send_command(context: &Context<'_>, verb: Verb) -> Result<(), Problem> {
-    send(context, &request(context, verb)?).await
+/// [`send`] as a whole verb.
+pub(super) async fn send_unless_interrupted(
+    context: &Context<'_>,
+    request: AgentRequest,
+) -> Result<(), Problem> {
+    let done = "the command may have been recorded; `requorum history` shows whether it was";
+    unless_interrupted(send(context, &request), done).await
 }
 
 pub(super) fn check_texts(request: &AgentRequest) -> Result<(), Problem> {
@@ -234,63 +235,6 @@ pub(super) fn refusal(reply: ReplyDocument) -> Problem {
         reason => exit_code_of(reason).unwrap_or(Code::Refused),
     };
     Problem::new(code, reply.sentence).because(reply.code).next("requorum explain")
-}
-
-fn request(context: &Context<'_>, verb: Verb) -> Result<AgentRequest, Problem> {
-    Ok(match verb {
-        Verb::Replace { name, because } => AgentRequest::Replace {
-            name: match name {
-                Some(name) => name,
-                None => context.settings()?.name.clone(),
-            },
-            because,
-        },
-        Verb::Attest { name, because } => {
-            AgentRequest::Attest { name, by: operator_name(), because }
-        }
-        Verb::Join { replaces, flags: MemberFlags { because, dry_run } } => {
-            AgentRequest::Join { replaces, because, dry_run }
-        }
-        Verb::Remove { name, flags: MemberFlags { because, dry_run } } => {
-            AgentRequest::Remove { name, because, dry_run }
-        }
-        Verb::Rename { old, new } => AgentRequest::Rename { old, new },
-        Verb::Approve { attempt, question: None } => AgentRequest::Approve { attempt },
-        Verb::Approve { attempt, question: Some(question) } => {
-            AgentRequest::ApproveQuestion { attempt, question }
-        }
-        Verb::Abort => AgentRequest::Abort,
-        Verb::Pause { because, seconds: None } => AgentRequest::Pause { because },
-        Verb::Pause { because, seconds: Some(seconds) } => {
-            AgentRequest::PauseFor { because, seconds }
-        }
-        Verb::Resume => AgentRequest::Resume,
-        Verb::Agent { .. }
-        | Verb::Save { .. }
-        | Verb::Config(_)
-        | Verb::Setup(_)
-        | Verb::Doctor
-        | Verb::Generate(_)
-        | Verb::Snapshot(_)
-        | Verb::Keys(_)
-        | Verb::Status { .. }
-        | Verb::Explain(_)
-        | Verb::History(_)
-        | Verb::Restore(_)
-        | Verb::Metrics
-        | Verb::Check
-        | Verb::ClusterIsHealthy
-        | Verb::MemberIsLeader
-        | Verb::MemberStatusSetStarted
-        | Verb::Reconfigure { .. }
-        | Verb::CreateTable
-        | Verb::RepairTable
-        | Verb::MoveLock { .. }
-        | Verb::Compact
-        | Verb::Defrag => {
-            return Err(Problem::new(Code::Usage, "this verb is not a command to the agents"));
-        }
-    })
 }
 
 #[cfg(test)]

@@ -6,10 +6,12 @@ use crate::{
         Settings,
         pod::{self, Founding, Pod},
     },
-    exit::{Code, Problem},
     render,
 };
-use agent_runtime::commands::stores::{discover, failed};
+use agent_runtime::{
+    commands::stores::{discover, failed},
+    exit::{Code, Problem},
+};
 use std::{future::pending, path::Path, time::Duration};
 use tokio::time::sleep;
 

@@ -1,9 +1,7 @@
 //! Shows the progress of a long-running verb on stderr.
 
-use crate::{
-    render::{self, OutputFormat},
-    report::progress::ProgressDocument,
-};
+use crate::render::{self, OutputFormat};
+use agent_runtime::report::progress::ProgressDocument;
 use std::time::Duration;
 
 /// How often the progress is read. Faster work shows no progress.

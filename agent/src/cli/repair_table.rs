@@ -6,12 +6,11 @@ use super::{
     direct::connection::{self, not_allowed},
     without_agent::open_founded_cluster,
 };
-use crate::{
+use crate::{local::operator_name, render};
+use agent_runtime::{
+    commands::lock_table::repair::{RepairPlan, ServingCluster},
     exit::{Code, Problem},
-    local::operator_name,
-    render,
 };
-use agent_runtime::commands::lock_table::repair::{RepairPlan, ServingCluster};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -20,7 +19,7 @@ const TRIES: usize = 5;
 /// Pause between two tries.
 const PAUSE: Duration = Duration::from_millis(500);
 
-#[derive(Clone, Debug, Default, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(super) struct RepairFlags {
     /// Only show what would happen, or what would prevent it
     #[arg(long)]

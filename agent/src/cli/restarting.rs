@@ -5,11 +5,10 @@
 //! what it demands. This file limits how long that may take.
 
 use super::{Context, agent::identity, direct::check_members};
-use crate::{
-    cli::without_agent::open_cluster, config::Settings, driver::stopped_node::StoppedNode,
-    exit::Problem,
+use crate::{cli::without_agent::open_cluster, config::Settings};
+use agent_runtime::{
+    commands::stores::read_records, driver::stopped_node::StoppedNode, exit::Problem,
 };
-use agent_runtime::commands::stores::read_records;
 use protocol::{
     boot::{StartDecision, StoredCluster, gate},
     observation::{MemberData, PersistentState},

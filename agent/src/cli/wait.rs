@@ -6,9 +6,11 @@ use super::{
     interrupted::unless_interrupted,
 };
 use crate::{
-    exit::{Code, Problem},
     local::{AgentRequest, awaited::Goal, documents::StatusDocument},
     render,
+};
+use agent_runtime::{
+    exit::{Code, Problem},
     report::units::duration,
 };
 use protocol::{
@@ -24,7 +26,7 @@ const CONTINUES: &str = "the command is recorded, and the agents continue with i
 const WATCH: &str = "requorum status -w 2";
 
 /// Whether and how long to wait.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(super) struct WaitFlags {
     /// Show the progress, and return only when the agents have finished
     #[arg(long)]
@@ -48,17 +50,18 @@ impl Wait {
     pub(super) async fn prepare(
         context: &Context<'_>,
         verb: &Verb,
-        arguments: &super::AddedFlags,
     ) -> Result<Option<Self>, Problem> {
-        let acts = matches!(verb, Verb::Replace { .. })
-            || matches!(verb, Verb::Restore(flags) if !flags.dry_run)
-            || matches!(verb, Verb::Join { flags, .. } | Verb::Remove { flags, .. } if !flags.dry_run);
-        let flags: WaitFlags = if acts { arguments.get()? } else { WaitFlags::default() };
-        if !flags.wait {
-            return Ok(None);
-        }
+        let flags = if let Verb::Replace { wait, .. } = verb {
+            Some(wait)
+        } else if let Verb::Join { flags, .. } | Verb::Remove { flags, .. } = verb {
+            (!flags.dry_run).then_some(&flags.wait)
+        } else if let Verb::Restore(flags) = verb {
+            (!flags.dry_run).then_some(&flags.wait)
+        } else {
+            None
+        };
+        let Some(flags) = flags.filter(|flags| flags.wait) else { return Ok(None) };
         let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
-        let own_name = || context.settings().map(|settings| settings.name.clone());
         let mut inc = 0;
         let goal = if let Verb::Restore(restore) = verb {
             match restore.new_cluster {
@@ -81,9 +84,9 @@ impl Wait {
             Goal::Removed(name.clone())
         } else if let Verb::Replace { name, .. } = verb {
             known_status(&client).await?;
-            Goal::Replaced(name.clone().map_or_else(own_name, Ok)?)
+            Goal::Replaced(context.name_or_own(name.clone())?)
         } else {
-            Goal::Voter(own_name()?)
+            Goal::Voter(context.settings()?.name.clone())
         };
         let seconds = flags.timeout.unwrap_or(DEFAULT_TIMEOUT_SECS);
         Ok(Some(Self { client, goal, seconds, inc }))

@@ -2,8 +2,12 @@
 //! (docs/protocol/timing.md#pace).
 
 use super::Context;
-use crate::{driver::Executor, exit::Problem, render};
-use agent_runtime::commands::stores::{discover, read_table, write_record};
+use crate::render;
+use agent_runtime::{
+    commands::stores::{discover, read_table, write_record},
+    driver::Executor,
+    exit::Problem,
+};
 use protocol::{change, pace::AgentPace, time::Span};
 use std::time::Duration;
 use tokio::time::sleep;

@@ -11,20 +11,21 @@ use super::{
 use crate::{
     cli::operator_commands,
     config::{Settings, is_workstation},
-    driver::{Executor, perform},
-    exit::{Code, Problem},
     local::{
         AgentRequest, ReplyDocument, SavedDocument,
         client::{ask_if_there, is_served},
         documents::StatusDocument,
     },
-    ports::object_store::StoreError,
     render,
 };
-use agent_ports::store_url::StoreUrl;
-use agent_runtime::commands::{
-    catalog::{LazyCatalog, SnapshotCatalog},
-    stores::{discover, failed, read_cluster_record, succeeded, wrong_outcome},
+use agent_ports::{object_store::StoreError, store_url::StoreUrl};
+use agent_runtime::{
+    commands::{
+        catalog::{LazyCatalog, SnapshotCatalog},
+        stores::{discover, failed, read_cluster_record, succeeded, wrong_outcome},
+    },
+    driver::{Executor, perform},
+    exit::{Code, Problem},
 };
 use protocol::{
     lock::LockKind,

@@ -1,8 +1,8 @@
 //! `witness on` and `witness off` (docs/guides/two-sites.md).
 
 use super::{Context, waking::wake_agents, without_agent::open_founded_cluster};
-use crate::{driver::Executor, exit::Problem, local::operator_name, render};
-use agent_runtime::commands::witness::WitnessCommand;
+use crate::{local::operator_name, render};
+use agent_runtime::{commands::witness::WitnessCommand, driver::Executor, exit::Problem};
 use clap::Subcommand;
 use protocol::registry::ClusterRecord;
 use std::collections::BTreeSet;

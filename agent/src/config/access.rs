@@ -1,11 +1,9 @@
 //! How the stores are reached, besides what the AWS SDK reads by itself: `REQUORUM_S3_*` for a bucket in another
 //! region or with other keys than the table, and the proxy.
 
-use crate::{
-    config::variables::{Environment, invalid, wrong},
-    exit::{Code, Problem},
-};
+use crate::config::variables::{Environment, invalid, wrong};
 use agent_aws::aws::{S3Access, S3Keys, proxy::Proxy};
+use agent_runtime::exit::{Code, Problem};
 
 const REGION: &str = "REQUORUM_S3_REGION";
 const ADDRESSING: &str = "REQUORUM_S3_ADDRESSING";

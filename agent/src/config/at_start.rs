@@ -8,7 +8,7 @@ use super::{
     sources::{SourcedValues, merge_settings, missing_variables},
     variables::Environment,
 };
-use crate::exit::Problem;
+use agent_runtime::exit::Problem;
 use protocol::cluster::Digest;
 use serde::{Deserialize, Serialize};
 use std::{

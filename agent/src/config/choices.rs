@@ -1,10 +1,7 @@
 //! Settings whose value is one of a few words, or a number.
 
-use crate::{
-    config::variables::{Environment, wrong},
-    exit::Problem,
-    report::units::seconds,
-};
+use crate::config::variables::{Environment, wrong};
+use agent_runtime::{exit::Problem, report::units::seconds};
 use protocol::{limits::Timers, lock::LockKind, time::Span};
 
 /// A week in seconds, the upper bound for the failure limits.

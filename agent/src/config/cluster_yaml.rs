@@ -6,12 +6,12 @@
 //! kube-aws does. A tag on the way to these keys is refused, except those of YAML itself.
 
 use super::table::{RECOVERY, SETTINGS, SNAPSHOT};
-use crate::report::units::seconds;
-use crate::{
-    config::names::nearest,
-    exit::{Code, Problem},
-};
+use crate::config::names::nearest;
 use agent_host::yaml_size;
+use agent_runtime::{
+    exit::{Code, Problem},
+    report::units::seconds,
+};
 use saphyr::{LoadableYamlNode as _, Scalar, Yaml};
 use saphyr_parser::{Event, Parser};
 use std::{collections::BTreeMap, path::Path, slice};

@@ -2,11 +2,9 @@
 //!
 //! A key that would not be used is an error, because the user who set it relies on it.
 
-use crate::{
-    config::variables::{Environment, wrong},
-    exit::Problem,
-};
+use crate::config::variables::{Environment, wrong};
 use agent_aws::s3::encryption::Encryption;
+use agent_runtime::exit::Problem;
 
 const METHOD: &str = "REQUORUM_S3_SSE";
 const KEY: &str = "REQUORUM_S3_SSE_KMS_KEY_ID";

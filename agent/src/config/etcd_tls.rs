@@ -5,11 +5,9 @@
 //! (`ETCDCTL_CA_FILE`), because kube-aws sets both. Without them the agent uses etcd's own files. The files are
 //! not opened here: they may be renewed at any time.
 
-use crate::{
-    config::variables::{Environment, incomplete, wrong},
-    exit::{Code, Problem},
-};
+use crate::config::variables::{Environment, incomplete, wrong};
 use agent_host::etcd::client::{Certificates, User};
+use agent_runtime::exit::{Code, Problem};
 use protocol::{cluster::Seat, url::MemberUrl};
 use std::path::PathBuf;
 

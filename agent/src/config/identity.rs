@@ -3,13 +3,11 @@
 //! No other machine may ever have had the same id (assumption A4 in `docs/protocol.md#assumptions`). So it
 //! never comes from the data disk, which may be attached to another machine.
 
-use crate::{
-    config::variables::{Environment, wrong},
-    exit::{Code, Problem},
-};
+use crate::config::variables::{Environment, wrong};
 use agent_aws::aws::ec2_answers::is_instance_id;
 use agent_host::process::member_process;
 use agent_ports::limits;
+use agent_runtime::exit::{Code, Problem};
 use protocol::{cluster::Instance, coordinator::CloudTrust};
 use std::path::Path;
 

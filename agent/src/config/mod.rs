@@ -27,11 +27,11 @@ mod operating;
 pub mod pod;
 pub(crate) mod snapshots;
 
-use crate::exit::{Code, Problem, SettingError};
 pub use agent_host::{env_file, pod::static_pod::StaticPod, systemd::unit::EtcdUnit};
 pub(crate) use agent_host::{env_file::OWN_FILE, etcd_file, pod::api_server::ApiServer};
 use agent_host::{etcd::config::flags::DISCOVERY, pod::files::GateFiles};
 use agent_ports::store_url::{Scheme, StoreUrl};
+use agent_runtime::exit::{Code, Problem, SettingError};
 pub use at_start::SettingsAtStart;
 use choices::{limited, number};
 pub(crate) use identity::boot_id;
@@ -155,7 +155,7 @@ pub(crate) fn refuse_flaws(values: &SourcedValues) -> Result<(), Problem> {
 /// Reads and checks the settings.
 ///
 /// # Errors
-/// [`Code::Usage`](crate::exit::Code::Usage), with a sentence that names the variable.
+/// [`Code::Usage`](agent_runtime::exit::Code::Usage), with a sentence that names the variable.
 pub fn parse_settings(env: &Environment) -> Result<Settings, Problem> {
     names::refuse_unknown(env)?;
     let settings = read(env, true)?;

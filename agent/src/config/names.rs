@@ -4,7 +4,7 @@ use super::{
     table::{self, SETTINGS},
     variables::{Environment, invalid},
 };
-use crate::exit::Problem;
+use agent_runtime::exit::Problem;
 
 pub(super) fn refuse_unknown(env: &Environment) -> Result<(), Problem> {
     let is_strict = |key: &str| key.starts_with("REQUORUM_") || key.starts_with("ETCDADM_");

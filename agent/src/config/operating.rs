@@ -1,12 +1,11 @@
 //! Settings for the operator's side: the address of `/metrics`, the webhook, and how long old members are kept.
 
-use crate::report::units::seconds;
-use crate::{
-    config::variables::{Environment, wrong},
-    exit::Problem,
-    report::webhook_body::BodyTemplate,
-};
+use crate::config::variables::{Environment, wrong};
 use agent_ports::limits;
+use agent_runtime::{
+    exit::Problem,
+    report::{units::seconds, webhook_body::BodyTemplate},
+};
 use std::path::Path;
 
 /// The address of `/metrics` and `/healthz`.

@@ -2,17 +2,15 @@
 //!
 //! The default is systemd if the settings name a unit. The names are those of kube-aws.
 
-use crate::{
-    config::{
-        choices::Choice,
-        variables::{Environment, wrong},
-    },
-    exit::Problem,
+use crate::config::{
+    choices::Choice,
+    variables::{Environment, wrong},
 };
 use agent_host::{
     pod::static_pod::StaticPod, process::exec::ExecKind, service_kind::ServiceKind,
     systemd::unit::EtcdUnit,
 };
+use agent_runtime::exit::Problem;
 use std::path::PathBuf;
 
 /// kube-aws's name for etcd's unit, which is the default.

@@ -5,9 +5,9 @@ use super::{
     sources::SourcedValues,
     variables::{Environment, wrong},
 };
-use crate::exit::Problem;
 use agent_host::pod::sidecar::Sidecar;
 use agent_ports::store_url::StoreUrl;
+use agent_runtime::exit::Problem;
 use protocol::coordinator::PodSettings;
 
 pub(crate) const DIR: &str = "REQUORUM_POD_DIR";

@@ -5,10 +5,8 @@
 //! the list of members are refused.
 
 use super::{choices::number, pairs};
-use crate::{
-    config::variables::{Environment, required, wrong},
-    exit::Problem,
-};
+use crate::config::variables::{Environment, required, wrong};
+use agent_runtime::exit::Problem;
 use protocol::{
     cluster::{Seat, SeatId, host},
     limits::SLOTS_MAX,

@@ -1,11 +1,8 @@
 //! Settings for snapshots: `REQUORUM_SNAPSHOT_*`.
 
-use crate::{
-    config::variables::{Environment, incomplete, wrong},
-    exit::Problem,
-    report::units::seconds,
-};
+use crate::config::variables::{Environment, incomplete, wrong};
 use age::x25519::Recipient;
+use agent_runtime::{exit::Problem, report::units::seconds};
 use protocol::{limits::Timers, time::Span};
 use std::path::PathBuf;
 
@@ -103,7 +100,7 @@ fn duration(env: &Environment, key: &str) -> Result<Option<Span>, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exit::Code;
+    use agent_runtime::exit::Code;
 
     fn set(pairs: &[(&str, &str)]) -> Environment {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()

@@ -11,10 +11,7 @@ use super::{
     spelling,
     table::{self, SETTINGS},
 };
-use crate::{
-    config::variables::{Environment, FILE_VARIABLE},
-    exit::{Code, Problem},
-};
+use crate::config::variables::{Environment, FILE_VARIABLE};
 use agent_aws::azure;
 use agent_host::{
     env_file::{self, Assignment, EnvFileError, OWN_FILE},
@@ -24,6 +21,7 @@ use agent_host::{
     systemd::unit::EtcdUnit,
 };
 use agent_ports::limits;
+use agent_runtime::exit::{Code, Problem};
 use std::{
     collections::BTreeMap,
     ffi::OsString,

@@ -1,7 +1,7 @@
 //! The variables that settings are read from, and the errors for wrong ones.
 
-use crate::exit::{Code, Problem, SettingError};
 use agent_host::env_file::OWN_FILE;
+use agent_runtime::exit::{Code, Problem, SettingError};
 use std::collections::BTreeMap;
 
 /// Environment variables by their names.

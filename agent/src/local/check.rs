@@ -22,34 +22,18 @@ pub struct CheckDocument {
     pub members: Vec<MemberCheckDocument>,
     /// etcd's alarms, each once, however many members report it.
     pub alarms: Vec<AlarmDocument>,
+    /// The id that this node's cluster has in etcd, or null.
+    pub cluster_id: Option<String>,
+    /// The etcd clusters that answer.
+    pub clusters: Vec<ClusterDocument>,
 }
 
-/// The fields of `requorum.check/1` about cluster ids.
-#[derive(Serialize)]
-pub(crate) struct ClustersDocument {
-    cluster_id: Option<String>,
-    clusters: Vec<ClusterDocument>,
-}
-
-#[derive(Serialize)]
-struct ClusterDocument {
+/// The members that report one cluster id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ClusterDocument {
     id: String,
     members: Vec<String>,
     has_quorum: bool,
-}
-
-impl ClustersDocument {
-    pub(crate) fn new(known: Option<ClusterId>, seen: Vec<SeenCluster>) -> Self {
-        let cluster = |it: SeenCluster| ClusterDocument {
-            id: it.id.to_string(),
-            members: it.names,
-            has_quorum: it.has_quorum,
-        };
-        Self {
-            cluster_id: known.map(|id| id.to_string()),
-            clusters: seen.into_iter().map(cluster).collect(),
-        }
-    }
 }
 
 /// The answer at the client URL of one member.
@@ -82,7 +66,11 @@ pub struct MemberCheckDocument {
 
 impl CheckDocument {
     /// Makes the document from the members' answers.
-    pub fn new(members: Vec<MemberCheckDocument>) -> Self {
+    pub fn new(
+        members: Vec<MemberCheckDocument>,
+        known: Option<ClusterId>,
+        seen: Vec<SeenCluster>,
+    ) -> Self {
         let healthy =
             |member: &MemberCheckDocument| member.linearizable && member.alarms.is_empty();
         let verdict = if !members.iter().any(|member| member.linearizable) {
@@ -94,7 +82,14 @@ impl CheckDocument {
             "degraded"
         };
         let alarms = raised(&members);
-        Self { schema: "requorum.check/1", verdict, members, alarms }
+        let cluster_id = known.map(|id| id.to_string());
+        let cluster = |it: SeenCluster| ClusterDocument {
+            id: it.id.to_string(),
+            members: it.names,
+            has_quorum: it.has_quorum,
+        };
+        let clusters = seen.into_iter().map(cluster).collect();
+        Self { schema: "requorum.check/1", verdict, members, alarms, cluster_id, clusters }
     }
 }
 

@@ -4,7 +4,7 @@
 //! agent runs may a verb go on without it.
 
 use super::{AgentRequest, ReplyDocument, SignedRequest, server::SAVE_TIMEOUT};
-use crate::exit::{Code, Problem};
+use agent_runtime::exit::{Code, Problem};
 use serde::de::DeserializeOwned;
 use std::{io, io::ErrorKind, path::Path, time::Duration};
 use tokio::{

@@ -1,6 +1,6 @@
 //! The JSON document of `doctor -o json`. Fields may be added, but never changed or removed.
 
-use crate::exit::Problem;
+use agent_runtime::exit::Problem;
 use serde::Serialize;
 
 /// `requorum.doctor/1`.

@@ -1,20 +1,23 @@
 //! The JSON document of `status -o json` and `explain -o json`. Fields may be added, but never changed or
 //! removed.
 
-use super::{extended::Extended, rehearsed::RehearsalDocument, snapshots::AdoptionDocument};
-use crate::{
+use agent_runtime::{
     driver::messages::AgentView,
     report::{
+        bundle::BundleDocument,
         checks::ChecksDocument,
         node::{ReasonDocument, RuleDocument, SnapshotDocument},
         overview::OverviewDocument,
+        promise::PromiseDocument,
+        rehearsed::RehearsalDocument,
+        snapshots::AdoptionDocument,
     },
 };
 use protocol::{coordinator as core, reason::ReasonCode, received_votes::QuorumState};
 use serde::{Deserialize, Serialize};
 
 /// `requorum.status/1`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StatusDocument {
     /// Always `requorum.status/1`.
     pub schema: String,
@@ -79,23 +82,18 @@ pub struct StatusDocument {
     /// The cluster at a glance, the same on every node; null from an agent of the first release.
     #[serde(default)]
     pub overview: Option<OverviewDocument>,
-}
-
-/// The whole status.
-pub(crate) type FullStatus = Extended<StatusDocument, StatusDetails>;
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct StatusDetails {
-    /// Null until the records were read, and from an agent of an earlier release.
-    pub(crate) checks: Option<ChecksDocument>,
-    pub(crate) rules: Vec<RuleDocument>,
-    /// Null if an action is asked for, and from an agent of an earlier release.
-    pub(crate) promise: Option<crate::report::promise::PromiseDocument>,
+    /// The checks of the backups; null until the records were read.
+    pub checks: Option<ChecksDocument>,
+    /// The rules that act on this node.
+    #[serde(default)]
+    pub rules: Vec<RuleDocument>,
+    /// Until when no action is required; null if one is asked for.
+    pub promise: Option<PromiseDocument>,
     /// `overview.snapshot` was compared with the bucket.
-    pub(crate) is_bucket_read: bool,
+    #[serde(default)]
+    pub is_bucket_read: bool,
     /// Null unless an agent runs beside a static pod.
-    pub(crate) bundle: Option<crate::report::bundle::BundleDocument>,
+    pub bundle: Option<BundleDocument>,
 }
 
 /// A requested restore.
@@ -224,31 +222,9 @@ pub fn status(view: &AgentView) -> StatusDocument {
 fn unknown() -> StatusDocument {
     StatusDocument {
         schema: "requorum.status/1".into(),
-        uid: None,
-        inc: 0,
         phase: "unknown".into(),
-        attempt: 0,
-        parked: None,
-        paused: None,
-        request: None,
-        drift: None,
-        alarms: Vec::new(),
-        leader: None,
         verdict: "unknown".into(),
-        opened: false,
-        members: Vec::new(),
-        source: None,
-        newest_snapshot: None,
-        adopted: Vec::new(),
-        rehearsed: None,
-        missing: Vec::new(),
-        waiting: String::new(),
-        reasons: Vec::new(),
-        paused_until: None,
-        pace: None,
-        unpruned_since: None,
-        unsaved_since: None,
-        overview: None,
+        ..StatusDocument::default()
     }
 }
 

@@ -3,7 +3,7 @@
 //! It only reads the status, as `requorum status` does. A connection serves one request, and their number and time
 //! are limited, so that clients can't take the agent's memory or file descriptors.
 
-use super::{documents::FullStatus, server::StatusSource};
+use super::{documents::StatusDocument, server::StatusSource};
 use http::{Method, Request, Response, StatusCode, header};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
@@ -24,7 +24,7 @@ const HEAD_MAX: usize = 16 << 10;
 pub(crate) struct StatusPages {
     pub(crate) source: StatusSource,
     /// Makes the text of `/metrics`.
-    pub(crate) metrics: fn(&FullStatus) -> String,
+    pub(crate) metrics: fn(&StatusDocument) -> String,
 }
 
 impl StatusPages {

@@ -4,7 +4,6 @@
 pub(crate) mod awaited;
 pub mod check;
 pub mod documents;
-pub mod extended;
 pub mod doctor;
 pub mod setup;
 mod newest_snapshot;
@@ -13,7 +12,6 @@ pub mod server;
 pub mod http;
 pub mod client;
 
-pub use crate::report::{keys, rehearsed, snapshots};
 use agent_ports::limits::TEXT_MAX;
 use protocol::manifest::Manifest;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
 //! Reads the newest snapshot from the bucket for `status`. The votes lack it after a restart of the agents, and at the slow
 //! pace they are minutes old.
 
-use super::documents::FullStatus;
-use crate::{driver::Executor, report::node::SnapshotDocument};
+use super::documents::StatusDocument;
+use agent_runtime::{driver::Executor, report::node::SnapshotDocument};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::Mutex,
@@ -26,16 +26,14 @@ pub(super) struct NewestSnapshot(Arc<Mutex<Option<Listing>>>);
 
 impl NewestSnapshot {
     /// Leaves the status as it is if the bucket can't be read.
-    pub(super) async fn add_to(&self, status: &mut FullStatus, executor: &Executor) {
-        let released = &mut status.released;
-        let (Some(uid), Some(overview)) = (&released.uid, &mut released.overview) else { return };
-        let Ok(Some(listed)) = timeout(TIMEOUT, self.read(executor, uid, released.inc)).await
-        else {
+    pub(super) async fn add_to(&self, status: &mut StatusDocument, executor: &Executor) {
+        let (Some(uid), Some(overview)) = (&status.uid, &mut status.overview) else { return };
+        let Ok(Some(listed)) = timeout(TIMEOUT, self.read(executor, uid, status.inc)).await else {
             return;
         };
         let both = overview.snapshot.take().into_iter().chain(listed);
         overview.snapshot = both.max_by_key(|it| (it.revision, it.taken));
-        status.added.is_bucket_read = true;
+        status.is_bucket_read = true;
     }
 
     async fn read(

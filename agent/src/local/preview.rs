@@ -1,7 +1,7 @@
 //! The JSON document of `restore --dry-run`, and the agent's part of it.
 
 use super::ReplyDocument;
-use crate::report::node::ReasonDocument;
+use agent_runtime::report::node::ReasonDocument;
 use protocol::coordinator::RestorePreview;
 use serde::{Deserialize, Serialize};
 
@@ -12,8 +12,7 @@ pub(crate) struct PreviewAnswer {
     /// Each member's name, and why its node would be left out.
     pub(crate) nodes: Vec<(String, Option<String>)>,
     pub(crate) highest_revision: u64,
-    /// Why the request would not be recorded. Other obstacles only make it wait. Older agents omit this.
-    #[serde(default)]
+    /// Why the request would not be recorded. Other obstacles only make it wait.
     pub(crate) refusal: Option<ReplyDocument>,
 }
 
@@ -53,6 +52,8 @@ pub struct DryRunDocument {
     pub estimate: Option<u64>,
     /// What would prevent the restore; empty: nothing.
     pub obstacles: Vec<ReasonDocument>,
+    /// What speaks against the restore without preventing it.
+    pub warnings: Vec<String>,
 }
 
 /// What one node would do.

@@ -6,18 +6,18 @@
 
 use super::{
     AgentRequest, ReplyDocument, SavedDocument, SignedRequest,
-    documents::{self, FullStatus, StatusDetails, StatusDocument},
+    documents::{self, StatusDocument},
     newest_snapshot::NewestSnapshot,
     preview::PreviewAnswer,
 };
-use crate::{
+use agent_ports::limits::REQUEST_MAX;
+use agent_runtime::{
     driver::{
         Executor,
         messages::{AgentMessage, ask_loop},
     },
-    report::units::moment,
+    report::{rehearsed, units::moment},
 };
-use agent_ports::limits::REQUEST_MAX;
 use protocol::{
     cluster::Digest,
     coordinator as core,
@@ -27,12 +27,7 @@ use protocol::{
     version::EtcdVersion,
 };
 use std::{
-    fs::Permissions,
-    io,
-    os::unix::fs::PermissionsExt,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
+    fs::Permissions, io, os::unix::fs::PermissionsExt, path::Path, sync::Arc, time::Duration,
 };
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader},
@@ -70,25 +65,11 @@ pub fn bind(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Serves until the agent ends.
-pub async fn serve(
-    listener: UnixListener,
-    messages: mpsc::Sender<AgentMessage>,
-    state_dir: PathBuf,
-) {
-    serve_from(
-        listener,
-        StatusSource { messages, state_dir, executor: None, newest: NewestSnapshot::default() },
-    )
-    .await;
-}
-
 /// What answers come from.
 #[derive(Clone)]
 pub(crate) struct StatusSource {
     pub(crate) messages: mpsc::Sender<AgentMessage>,
-    state_dir: PathBuf,
-    /// Shares the state of the checks with the agent's loop.
+    /// Shares the state of the checks with the agent's loop. Only tests of the socket have none.
     executor: Option<Executor>,
     newest: NewestSnapshot,
 }
@@ -96,37 +77,31 @@ pub(crate) struct StatusSource {
 impl StatusSource {
     /// `executor`: that of the loop which receives `messages`.
     pub(crate) fn of(messages: mpsc::Sender<AgentMessage>, executor: Executor) -> Self {
-        Self {
-            messages,
-            state_dir: executor.config.state_dir.clone(),
-            executor: Some(executor),
-            newest: NewestSnapshot::default(),
-        }
+        Self { messages, executor: Some(executor), newest: NewestSnapshot::default() }
     }
 
     /// The status; `None` if the agent is shutting down.
-    pub(crate) async fn status(&self) -> Option<FullStatus> {
+    pub(crate) async fn status(&self) -> Option<StatusDocument> {
         let view = ask_loop(&self.messages, AgentMessage::Status).await?;
-        let rehearsed = super::rehearsed::read(&self.state_dir);
-        let checks = self.executor.as_ref().and_then(Executor::checks);
-        let rules = self.executor.as_ref().map(Executor::rules).unwrap_or_default();
-        let promise = self.executor.as_ref().and_then(Executor::promise);
-        let bundle = self.executor.as_ref().and_then(Executor::bundle);
-        let mut status = StatusDocument { rehearsed, ..documents::status(&view) };
+        let mut status = documents::status(&view);
+        let Some(executor) = &self.executor else { return Some(status) };
+        status.rehearsed = rehearsed::read(&executor.config.state_dir);
+        status.checks = executor.checks();
+        status.rules = executor.rules();
+        status.promise = executor.promise();
+        status.bundle = executor.bundle();
         if let Some((text, overview)) =
-            bundle.as_ref().and_then(|it| it.conflict()).zip(status.overview.as_mut())
+            status.bundle.as_ref().and_then(|it| it.conflict()).zip(status.overview.as_mut())
         {
             let argv = ["systemctl", "disable", "--now", "requorum"].map(Into::into).into();
             overview.ask_only(ReasonCode::SettingsConflict, text, argv);
         }
-        Some(FullStatus::new(
-            status,
-            StatusDetails { checks, rules, promise, is_bucket_read: false, bundle },
-        ))
+        Some(status)
     }
 }
 
-pub(crate) async fn serve_from(listener: UnixListener, source: StatusSource) {
+/// Serves until the agent ends.
+pub(crate) async fn serve(listener: UnixListener, source: StatusSource) {
     let places = Arc::new(Semaphore::new(CLIENTS_MAX));
     loop {
         let Ok(place) = Arc::clone(&places).acquire_owned().await else {
@@ -353,3 +328,6 @@ fn command(request: AgentRequest, seats: &[core::MemberStatus], now: u64) -> Opt
         AgentRequest::Status | AgentRequest::Preview { .. } => return None,
     })
 }
+
+#[cfg(test)]
+mod tests;

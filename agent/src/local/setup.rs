@@ -1,6 +1,6 @@
 //! The JSON document of `setup -o json`. Fields may be added, but never changed or removed.
 
-use crate::ports::installer::AddedLines;
+use crate::installer::AddedLines;
 use serde::Serialize;
 
 /// `requorum.setup/1`.
@@ -18,12 +18,7 @@ pub struct SetupDocument {
     pub files: Vec<AddedLines>,
     /// Whether that was written.
     pub written: bool,
-}
-
-/// The fields for a node whose data has diverged.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct ChoiceFields {
-    /// What the choice does, and what speaks against it.
+    /// What the choice between diverged histories does, and what speaks against it.
     pub(crate) warnings: Vec<String>,
     /// The agent's answer to it, or null.
     pub(crate) requested: Option<String>,

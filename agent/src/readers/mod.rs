@@ -4,13 +4,12 @@
 //! a target for each, and `readers/tests.rs` calls them with slightly damaged inputs. Only tests and the
 //! feature `fuzz` build this module.
 
-use crate::{
-    adapters::{
-        aws::ec2_answers,
-        etcd::db::{pages::Pages, trailer::TrailerCheck},
-        wal::log,
-    },
-    config::{cluster_yaml, env_file},
+use crate::config::cluster_yaml;
+use agent_aws::aws::ec2_answers;
+use agent_host::{
+    env_file,
+    etcd::client::{pages::Pages, trailer::TrailerCheck},
+    wal::log,
 };
 use protocol::{
     cluster::Instance,
@@ -64,7 +63,7 @@ pub fn snapshot(data: &[u8]) -> bool {
 }
 
 /// Writes a log to the member directory `member` and reads it. `data` describes the log's records, because no
-/// fuzzer would find valid checksums. A record is one byte for the type, as in [`wal`](crate::adapters::wal),
+/// fuzzer would find valid checksums. A record is one byte for the type, as in [`wal`](agent_host::wal),
 /// plus 64 for a wrong checksum or 128 for a new file; two bytes for the length; and the content.
 ///
 /// # Errors

@@ -1,7 +1,7 @@
 //! The actions of an operator as numbered choices, safest first. Members that need the same thing share a choice.
 
 use super::wrap::{WIDTH, wrapped};
-use crate::report::{
+use agent_runtime::report::{
     advice::{ActionDocument, PreconditionDocument},
     overview::OverviewDocument,
     units::listed,

@@ -4,7 +4,7 @@ use super::{
     tables::{Align, labelled, or_dash, table},
     terminal::one_line,
 };
-use crate::report::{
+use agent_runtime::report::{
     cost::{CostDocument, MemberCost, PRICES},
     storage_cost::StorageCost,
     units,

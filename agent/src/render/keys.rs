@@ -1,11 +1,11 @@
 //! The output of `keys` as text.
 
 use super::tables::{Align, table};
-use crate::{
-    local::keys::{
+use agent_runtime::report::{
+    keys::{
         KeyDocument, KeyLogDocument, KeysDocument, RestoredKeysDocument, RevisionDocument, escaped,
     },
-    report::units::moment,
+    units::moment,
 };
 use protocol::limits::BUMP_MIN;
 

@@ -1,7 +1,7 @@
 //! The output of `kube` as text.
 
 use super::tables::{Align, or_dash, table};
-use crate::report::{
+use agent_runtime::report::{
     keys::escaped,
     kube::{
         DeletedDocument, DeletionDocument, GapDocument, LeftOutDocument, ObjectDocument,

@@ -2,10 +2,8 @@
 //!
 //! A value that is not known has no sample, because 0 would be wrong.
 
-use crate::{
-    local::documents::{FullStatus, MemberDocument, StatusDocument},
-    report::{checks::ChecksDocument, overview::OverviewDocument},
-};
+use crate::local::documents::{MemberDocument, StatusDocument};
+use agent_runtime::report::{checks::ChecksDocument, overview::OverviewDocument};
 use protocol::coordinator::ClusterState;
 use std::fmt::Write as _;
 
@@ -90,13 +88,7 @@ pub fn metrics_text(status: &StatusDocument) -> String {
     for code in codes {
         page.sample("reason", &[("code", code)], 1);
     }
-    page.0.trim_end().to_owned()
-}
-
-/// The same with the checks of the backups.
-pub(crate) fn full_metrics_text(status: &FullStatus) -> String {
-    let mut page = Page(metrics_text(&status.released) + "\n");
-    if let Some(found) = &status.added.checks {
+    if let Some(found) = &status.checks {
         checks(&mut page, found);
     }
     page.0.trim_end().to_owned()

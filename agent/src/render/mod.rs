@@ -18,25 +18,29 @@ mod terminal;
 
 use crate::{
     config::SettingDocument,
-    exit::{Code, Problem},
     local::{
         ReplyDocument, SavedDocument,
-        check::{CheckDocument, ClustersDocument, MemberCheckDocument},
+        check::{CheckDocument, MemberCheckDocument},
         doctor::DoctorDocument,
-        documents::{FullStatus, StatusDocument},
-        extended::Extended,
-        keys::{KeyLogDocument, KeysDocument, RestoredKeysDocument, escaped},
+        documents::StatusDocument,
         preview::DryRunDocument,
-        rehearsed::RehearsalDocument,
         setup::SetupDocument,
+    },
+};
+use agent_runtime::{
+    exit::{Code, Problem},
+    report::{
+        cost::CostDocument,
+        history::HistoryDocument,
+        keys::{KeyLogDocument, KeysDocument, RestoredKeysDocument, escaped},
+        kube::{DeletedDocument, UndeleteDocument},
+        progress::ProgressDocument,
+        rehearsed::RehearsalDocument,
         snapshots::{PruneDocument, SnapshotListDocument, SnapshotPartsDocument},
     },
-    report::{cost::CostDocument, history::HistoryDocument, progress::ProgressDocument},
 };
-use agent_runtime::report::kube::{DeletedDocument, UndeleteDocument};
 pub use cost::cost_text;
 pub use doctor::doctor_text;
-pub(crate) use metrics::full_metrics_text;
 pub use metrics::metrics_text;
 pub use snapshots::{listing_text, parts_text, pruned_text, rehearsal_text};
 pub use status::{explain_text, status_text};
@@ -162,12 +166,8 @@ pub fn saved_text(saved: &SavedDocument) -> String {
     text
 }
 
-/// Prints what the agents' requests cost. If this node knows no members, it prints the status, which says why.
-pub fn cost(document: &StatusDocument, output: OutputFormat) {
-    bill(document, |cost| cost, output);
-}
-
-/// The same, after `complete` has added the storage.
+/// Prints what the agents' requests cost, after `complete` has added the storage. If this node knows no members, it prints
+/// the status, which says why.
 pub fn bill(
     document: &StatusDocument,
     complete: impl FnOnce(CostDocument) -> CostDocument,
@@ -184,14 +184,6 @@ pub fn check(check: &CheckDocument, output: OutputFormat) {
     show(check, check_text, output);
 }
 
-/// Like [`check`], with the cluster ids.
-pub(crate) fn check_with_clusters(
-    check: &Extended<CheckDocument, ClustersDocument>,
-    output: OutputFormat,
-) {
-    show(check, |check| check_text(&check.released), output);
-}
-
 /// Prints the findings of `doctor`.
 pub fn doctor(document: &DoctorDocument, output: OutputFormat) {
     show(document, doctor_text, output);
@@ -200,11 +192,6 @@ pub fn doctor(document: &DoctorDocument, output: OutputFormat) {
 /// Prints what `setup` adds to this host.
 pub fn setup(document: &SetupDocument, output: OutputFormat) {
     show(document, setup::setup_text, output);
-}
-
-/// Prints the document of `setup` with its added fields.
-pub(crate) fn setup_json(document: &impl serde::Serialize) {
-    print(json_text(document));
 }
 
 /// Prints the settings, with their sources if `origin` is set.
@@ -221,13 +208,6 @@ pub fn settings(rows: &[SettingDocument], origin: bool, output: OutputFormat) {
 /// Prints the status.
 pub fn status(status: &StatusDocument, output: OutputFormat) {
     show(status, |status| status_text(status, Colours::of_stdout()), output);
-}
-
-/// The same with the checks of the backups.
-pub(crate) fn full_status(status: &FullStatus, output: OutputFormat) {
-    let text =
-        |it: &FullStatus| status::with_details(&it.released, &it.added, Colours::of_stdout());
-    show(status, text, output);
 }
 
 /// Makes room for the next round of `--watch`: a terminal is cleared, and elsewhere a line separates them.
@@ -253,36 +233,13 @@ pub fn history(history: &HistoryDocument, is_recovery: bool, output: OutputForma
 
 /// Prints what a restore would do.
 pub fn dry_run(dry_run: &DryRunDocument, output: OutputFormat) {
-    show(dry_run, |it| recoveries::dry_run_text(it, false), output);
-}
-
-/// Like [`dry_run`], with what speaks against the restore without preventing it.
-pub(crate) fn dry_run_with_warnings(
-    dry_run: &DryRunDocument,
-    texts: &[String],
-    output: OutputFormat,
-) {
-    warnings(texts, output);
-    let document = Extended::new(dry_run, serde_json::json!({ "warnings": texts }));
-    show(&document, |it| recoveries::dry_run_text(it.released, !texts.is_empty()), output);
+    warnings(&dry_run.warnings, output);
+    show(dry_run, recoveries::dry_run_text, output);
 }
 
 /// Prints the status for Prometheus.
 pub fn metrics(status: &StatusDocument, output: OutputFormat) {
     show(status, metrics_text, output);
-}
-
-/// The same with the checks of the backups.
-pub(crate) fn full_metrics(status: &FullStatus, output: OutputFormat) {
-    show(status, full_metrics_text, output);
-}
-
-/// Like [`explain`], with the checks of the backups and the rules.
-pub(crate) fn full_explain(status: &FullStatus, output: OutputFormat) {
-    let text = |it: &FullStatus| {
-        status::explain_with_details(&it.released, &it.added, Colours::of_stdout())
-    };
-    show(status, text, output);
 }
 
 /// Prints one line of JSON for the agent that started this command.

@@ -4,12 +4,10 @@ use super::{
     tables::{Align, labelled, table},
     terminal::one_line,
 };
-use crate::{
-    local::preview::DryRunDocument,
-    report::{
-        history::{HistoryDocument, HistoryEvent},
-        units::{duration, moment, size},
-    },
+use crate::local::preview::DryRunDocument;
+use agent_runtime::report::{
+    history::{HistoryDocument, HistoryEvent},
+    units::{duration, moment, size},
 };
 
 /// `history` as a table, the oldest event first. `is_recovery`: times are counted from the first event.
@@ -42,7 +40,7 @@ pub(super) fn history_text(history: &HistoryDocument, is_recovery: bool) -> Stri
 }
 
 /// `restore --dry-run` as text.
-pub(super) fn dry_run_text(dry_run: &DryRunDocument, has_warnings: bool) -> String {
+pub(super) fn dry_run_text(dry_run: &DryRunDocument) -> String {
     let age = dry_run.age.map(|age| format!(", {} old", duration(age))).unwrap_or_default();
     let mut lines = vec![
         (
@@ -71,9 +69,9 @@ pub(super) fn dry_run_text(dry_run: &DryRunDocument, has_warnings: bool) -> Stri
     let obstacles: Vec<_> =
         dry_run.obstacles.iter().map(|it| (it.code.as_str(), it.text.clone())).collect();
     let end = if obstacles.is_empty() {
-        let verdict = match has_warnings {
-            true => "Nothing is known to block this restore, but read the warnings above",
-            false => "Nothing blocks this restore",
+        let verdict = match dry_run.warnings.is_empty() {
+            false => "Nothing is known to block this restore, but read the warnings above",
+            true => "Nothing blocks this restore",
         };
         format!("{verdict}. To run it, replace --dry-run with --because TEXT.")
     } else {

@@ -1,15 +1,13 @@
 //! The output of `snapshot ls`, `inspect`, `prune` and `rehearse` as text.
 
 use super::tables::{Align, or_dash, table};
-use crate::{
-    local::{
-        rehearsed::RehearsalDocument,
-        snapshots::{
-            AdoptionDocument, ListedSnapshot, PruneDocument, SnapshotListDocument,
-            SnapshotPartsDocument,
-        },
+use agent_runtime::report::{
+    rehearsed::RehearsalDocument,
+    snapshots::{
+        AdoptionDocument, ListedSnapshot, PruneDocument, SnapshotListDocument,
+        SnapshotPartsDocument,
     },
-    report::units::{moment, size},
+    units::{moment, size},
 };
 use std::fmt::Write as _;
 

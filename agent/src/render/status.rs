@@ -10,14 +10,12 @@ use super::{
     terminal::{Colours, one_line},
     wrap::wrapped,
 };
-use crate::{
-    local::documents::{MemberDocument, StatusDetails, StatusDocument},
-    report::{
-        bundle::BundleDocument,
-        node::NextDocument,
-        overview::{MemberOverview, OverviewDocument},
-        units::{ago, duration, moment, size},
-    },
+use crate::local::documents::{MemberDocument, StatusDocument};
+use agent_runtime::report::{
+    bundle::BundleDocument,
+    node::NextDocument,
+    overview::{MemberOverview, OverviewDocument},
+    units::{ago, duration, moment, size},
 };
 use protocol::reason::ReasonCode;
 
@@ -81,14 +79,6 @@ const WHOLE: Extent = Extent { omitted: 0, lines: usize::MAX, choices: usize::MA
 
 /// `status` as text.
 pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
-    with_details(status, &StatusDetails::default(), colours)
-}
-
-pub(super) fn with_details(
-    status: &StatusDocument,
-    details: &StatusDetails,
-    colours: Colours,
-) -> String {
     let Some(overview) = &status.overview else { return of_earlier_agent(status) };
     let is_restoring = overview.state == "restoring";
     let is_noted = |code: &str| {
@@ -98,7 +88,7 @@ pub(super) fn with_details(
     };
     let noted = overview.reasons.iter().filter(|it| is_noted(&it.reason.code));
     let all: Lines =
-        noted.map(|it| ("note", it.sentence())).chain(facts(status, overview, details)).collect();
+        noted.map(|it| ("note", it.sentence())).chain(facts(status, overview)).collect();
     let text = |extent: Extent| {
         let mut facts = all.clone();
         facts.retain(|(label, _)| !OMITTED[..extent.omitted].contains(label));
@@ -107,7 +97,7 @@ pub(super) fn with_details(
                 .then(|| ("more", "`requorum explain` shows what is omitted here".into())),
         );
         paragraphs([
-            head((status, details), overview, colours, extent),
+            head(status, overview, colours, extent),
             members(status, overview, colours),
             what_to_do(overview, extent),
             fitted(&facts, extent),
@@ -135,8 +125,8 @@ fn fitted(lines: &[(&str, String)], extent: Extent) -> String {
     lines.iter().flat_map(fit).collect::<Vec<_>>().join("\n")
 }
 
-fn facts(status: &StatusDocument, overview: &OverviewDocument, details: &StatusDetails) -> Lines {
-    let (mut facts, checks) = (records(status), details.checks.as_ref());
+fn facts(status: &StatusDocument, overview: &OverviewDocument) -> Lines {
+    let (mut facts, checks) = (records(status), status.checks.as_ref());
     let serving = checks.filter(|_| matches!(&*overview.state, "healthy" | "degraded"));
     facts.extend(
         serving
@@ -145,9 +135,9 @@ fn facts(status: &StatusDocument, overview: &OverviewDocument, details: &StatusD
     );
     facts.extend(checks.map(|it| ("tested", it.tested_sentence(overview.now))));
     facts.extend(decided(overview));
-    facts.extend(newest_snapshot(status, overview, details.is_bucket_read));
+    facts.extend(newest_snapshot(status, overview));
     facts.extend(rehearsed(overview, checks.and_then(|it| Some(it.tested.as_ref()?.at))));
-    facts.extend(details.bundle.iter().map(|it| ("bundle", bundle(it, overview.now))));
+    facts.extend(status.bundle.iter().map(|it| ("bundle", bundle(it, overview.now))));
     facts.extend(overview.storage.notes.iter().map(|note| ("storage", note.clone())));
     let old = overview.members.iter().filter_map(|member| old_data(member, overview.now));
     facts.extend(old.map(|text| ("old data", text)));
@@ -193,17 +183,8 @@ fn optional_restore(overview: &OverviewDocument) -> String {
 
 /// `explain` as text.
 pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
-    explain_with_details(status, &StatusDetails::default(), colours)
-}
-
-pub(super) fn explain_with_details(
-    status: &StatusDocument,
-    details: &StatusDetails,
-    colours: Colours,
-) -> String {
     let Some(overview) = &status.overview else { return of_earlier_agent(status) };
-    let mut parts =
-        vec![head((status, details), overview, colours, WHOLE), what_to_do(overview, WHOLE)];
+    let mut parts = vec![head(status, overview, colours, WHOLE), what_to_do(overview, WHOLE)];
     let reasons: Vec<_> =
         overview.reasons.iter().map(|it| (it.reason.code.as_str(), it.sentence())).collect();
     if !reasons.is_empty() {
@@ -221,7 +202,7 @@ pub(super) fn explain_with_details(
     if !votes.is_empty() {
         parts.push(format!("Members:\n{}", labelled(&votes)));
     }
-    let mut facts = facts(status, overview, details);
+    let mut facts = facts(status, overview);
     facts.extend(
         status
             .missing
@@ -235,9 +216,9 @@ pub(super) fn explain_with_details(
             .iter()
             .map(|it| ("adopted", format!("{:.12} {}", it.sha256, adopted_text(it)))),
     );
-    if !details.rules.is_empty() {
+    if !status.rules.is_empty() {
         let rules =
-            Vec::from_iter(details.rules.iter().map(|it| format!("{} ({})", it.name, it.code)));
+            Vec::from_iter(status.rules.iter().map(|it| format!("{} ({})", it.name, it.code)));
         facts.push(("rules", format!("on this node: {}", rules.join(", "))));
     }
     parts.push(labelled(&facts));
@@ -245,7 +226,7 @@ pub(super) fn explain_with_details(
 }
 
 fn head(
-    (status, details): (&StatusDocument, &StatusDetails),
+    status: &StatusDocument,
     overview: &OverviewDocument,
     colours: Colours,
     extent: Extent,
@@ -269,7 +250,7 @@ fn head(
         ("paused", format!("no restore or replacement will start {end}: {because}"))
     }));
     if overview.asked.is_empty() {
-        let sentence = details.promise.clone().unwrap_or_default().sentence(overview.now);
+        let sentence = status.promise.clone().unwrap_or_default().sentence(overview.now);
         lines.push(("you", sentence + hint(overview)));
     }
     let word = one_line(&state.replace('-', " ").to_uppercase());
@@ -375,17 +356,21 @@ fn decided(overview: &OverviewDocument) -> Option<(&'static str, String)> {
 fn newest_snapshot(
     status: &StatusDocument,
     overview: &OverviewDocument,
-    is_bucket_read: bool,
 ) -> Option<(&'static str, String)> {
     status.uid.as_ref()?;
     let text = match &overview.snapshot {
         Some(snapshot) => {
             let taken = snapshot.taken.map(|taken| format!(", saved {}", ago(taken, overview.now)));
-            let doubt =
-                if is_bucket_read { "" } else { ", or a newer one: the bucket was not read" };
+            let doubt = if status.is_bucket_read {
+                ""
+            } else {
+                ", or a newer one: the bucket was not read"
+            };
             format!("revision {}{}{doubt}", snapshot.revision, taken.unwrap_or_default())
         }
-        None if is_bucket_read => format!("the bucket has none of incarnation {}", status.inc),
+        None if status.is_bucket_read => {
+            format!("the bucket has none of incarnation {}", status.inc)
+        }
         None => "not known; `requorum snapshot ls` lists those in the bucket".into(),
     };
     Some(("snapshot", text))

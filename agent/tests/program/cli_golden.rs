@@ -10,8 +10,8 @@ use agent::{
         documents::StatusDocument,
     },
     render::{self, Colours},
-    report::advice::ActionDocument,
 };
+use agent_runtime::report::advice::ActionDocument;
 use protocol::{
     cluster::MemberId,
     observation::{Alarm, AlarmKind, ProbeResult},
@@ -143,17 +143,14 @@ fn doctor_without_settings_reports_that_it_checked_nothing() {
 }
 
 #[test]
-fn a_verb_called_by_its_old_name_prints_the_new_one() {
+fn the_program_works_under_the_name_etcdadm() {
     let dir = tempfile::tempdir().expect("a scratch directory");
     let old = dir.path().join("etcdadm");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_requorum"), &old).expect("linked");
     let output = Command::new(&old).arg("member_status_set_started").env_clear().output();
     let output = output.expect("the binary runs");
     assert!(output.status.success());
-    assert_eq!(
-        String::from_utf8_lossy(&output.stderr),
-        "requorum: this verb is now called `requorum member-status-set-started`\n"
-    );
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
 }
 
 /// Whether a document has each field of an earlier one, with the same value.
@@ -251,11 +248,11 @@ fn a_check_shows_each_member() {
         })
     };
     let refused = ProbeResult::Refused { why: "user name is empty".into(), quorum: None };
-    let hidden = CheckDocument::new(vec![MemberCheckDocument::new(
-        "etcd0".into(),
-        "https://10.0.0.1:2379".into(),
-        &refused,
-    )]);
+    let hidden = CheckDocument::new(
+        vec![MemberCheckDocument::new("etcd0".into(), "https://10.0.0.1:2379".into(), &refused)],
+        None,
+        Vec::new(),
+    );
     assert_eq!(hidden.verdict, "not-allowed");
     let rows = [
         answer(true, vec![Alarm { kind: AlarmKind::NoSpace, member: Some(MemberId(2)) }]),
@@ -270,7 +267,7 @@ fn a_check_shows_each_member() {
             answer,
         )
     });
-    let check = CheckDocument::new(rows.collect());
+    let check = CheckDocument::new(rows.collect(), None, Vec::new());
     assert_eq!(check.verdict, "degraded");
     golden("check_table.txt", &render::check_text(&check));
     golden("check.json", &render::json_text(&check));

@@ -1,10 +1,9 @@
 //! Tests environment files as kube-aws and operators write them. They must be read as systemd reads them
 //! (src/basic/env-file.c).
 
-use agent::{
-    config::{self, Environment, env_file::parse, flags::Flags},
-    exit::Problem,
-};
+use agent::config::{self, Environment, flags::Flags};
+use agent_host::env_file::parse;
+use agent_runtime::exit::Problem;
 use std::{ffi::OsString, io::Write};
 
 fn value_of(text: &str, name: &str) -> Option<String> {

@@ -4,7 +4,8 @@
 //! When a version is released, `RECORD_RELEASED=VERSION` writes the first list from the current build, and
 //! the second is copied from `config/table.rs`. No line is ever removed from them.
 
-use agent::{cli, exit::Code};
+use agent::cli;
+use agent_runtime::exit::Code;
 use clap::{Arg, Command};
 use std::{
     collections::BTreeSet,

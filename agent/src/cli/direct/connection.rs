@@ -4,12 +4,12 @@
 //! The id comes from the cluster record or, if that can't be read, from the log of this node's member. Without a known
 //! id every answer counts.
 
-use crate::{
-    cli::{Context, agent::node_config},
-    exit::{Code, Problem},
-    ports::etcd::MemberEndpoint,
+use crate::cli::{Context, agent::node_config};
+use agent_ports::{
+    etcd::MemberEndpoint,
+    keys::{KeySelection, LiveKeys},
 };
-use agent_ports::keys::{KeySelection, LiveKeys};
+use agent_runtime::exit::{Code, Problem};
 use futures_util::future::join_all;
 use protocol::{
     cluster::{ClusterId, Seat},

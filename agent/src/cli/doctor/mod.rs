@@ -17,10 +17,10 @@ mod unlisted;
 use super::Context;
 use crate::{
     config::{Settings, shown},
-    exit::{Code, Problem},
     local::doctor::{CheckOutcome, DoctorDocument, Finding},
     render,
 };
+use agent_runtime::exit::{Code, Problem};
 use std::collections::BTreeSet;
 
 /// Makes all checks and prints the findings.

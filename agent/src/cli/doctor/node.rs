@@ -7,15 +7,15 @@ use super::super::{
 };
 use crate::{
     config::{EtcdOwner, Settings},
-    driver::snapshot::space,
     local::doctor::{CheckOutcome, Finding},
-    ports::{
-        installer::Sandbox,
-        preflight::DiskFacts,
-        service::NotOwned,
-        snapshots::{keeps_promotions, supports_quarantine, supports_restore},
-    },
 };
+use agent_ports::{
+    installer::Sandbox,
+    preflight::DiskFacts,
+    service::NotOwned,
+    snapshots::{keeps_promotions, supports_quarantine, supports_restore},
+};
+use agent_runtime::driver::snapshot::space;
 use protocol::observation::{Alarm, AlarmKind, ProbeResult};
 use std::path::Path;
 
@@ -103,7 +103,7 @@ pub(super) async fn disks(factory: &dyn PortFactory, settings: &Settings) -> Vec
             let room = free_space(data, &disks, has_old);
             let mut findings = vec![data_dir(data, &disks), room, state_dir(state, &disks)];
             if disks.writable == Some(true) {
-                findings.extend(factory.try_writes(settings).await.map(writes));
+                findings.push(writes(factory.try_writes(settings).await));
             }
             findings
         }

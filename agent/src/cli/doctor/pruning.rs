@@ -1,17 +1,18 @@
 //! Checks that something deletes old snapshots.
 
-use super::super::Context;
-use super::super::azure;
+use super::super::{Context, azure};
 use crate::{
     config::Settings,
     local::doctor::{CheckOutcome, Finding},
-    ports::object_store::StoreError,
+};
+use agent_ports::object_store::StoreError;
+use agent_runtime::{
+    commands::catalog::SnapshotCatalog,
     report::{
         storage::{HOW_TO_PRUNE, PRUNED_FOR},
         units::{ago, duration},
     },
 };
-use agent_runtime::commands::catalog::SnapshotCatalog;
 use protocol::wire::Keys;
 
 /// It warns only after a week without pruning. Until then a timer may not have run yet, and the bill is small.

@@ -4,26 +4,24 @@
 //! If a store does not answer, the result is "unknown" and not a failure. Two checks need permissions that agents can
 //! do without. If those are missing, the finding says so and is "ok", so that the exit code does not change.
 
-use super::super::{
-    Context,
-    agent::{store_problem, unproven},
-    azure,
-    lock::place,
-};
+use super::super::{Context, agent::unproven, azure, lock::place};
 use crate::{
     config::Settings,
+    local::doctor::{CheckOutcome, Finding},
+};
+use agent_ports::{
+    cloud::Cloud,
+    object_store::{ObjectStore, StoreError},
+    preflight::{BucketChecks, ExpiryRule},
+};
+use agent_runtime::{
+    commands::stores::store_problem,
     driver::{
         Ports,
         store_probe::{ProbeError, probe_lock, probe_store},
         transfer_probe::{probe_listing, probe_transfer},
     },
     exit::Problem,
-    local::doctor::{CheckOutcome, Finding},
-    ports::{
-        cloud::Cloud,
-        object_store::{ObjectStore, StoreError},
-        preflight::{BucketChecks, ExpiryRule},
-    },
     report::storage::{HOW_TO_EXPIRE, OldVersions, VERSIONS_FOREVER, old_versions},
 };
 use protocol::{lock::LockKind, skew, wire::Keys};

@@ -1,11 +1,8 @@
 //! Fills this node's bucket, table and key into the IAM policies of `deploy/iam`.
 
-use crate::{
-    config::Settings,
-    exit::{Code, Problem},
-};
+use crate::config::Settings;
 use agent_ports::store_url::{Scheme, StoreUrl};
-use clap::{Args, Command};
+use agent_runtime::exit::{Code, Problem};
 use serde::{Deserialize, Serialize};
 
 /// Who gets the policy.
@@ -21,33 +18,19 @@ pub enum Policy {
     AgentPrune,
 }
 
-#[derive(Default, Args)]
-pub(in crate::cli) struct PreviousFlag {
-    /// Also allow beginning a new cluster from the one at s3://BUCKET/PREFIX
-    #[arg(long, value_name = "URI", value_parser = in_s3)]
-    previous: Option<StoreUrl>,
-}
-
-fn in_s3(text: &str) -> Result<StoreUrl, &'static str> {
+pub(super) fn in_s3(text: &str) -> Result<StoreUrl, &'static str> {
     StoreUrl::parse(text).filter(|it| it.scheme == Scheme::S3).ok_or("expected s3://BUCKET/PREFIX")
 }
 
-impl PreviousFlag {
-    pub(in crate::cli) fn add_to_iam(generate: Command) -> Command {
-        generate
-            .mut_subcommands(|it| if it.get_name() == "iam" { Self::augment_args(it) } else { it })
-    }
-
-    /// The policy `text` with the statements for the previous cluster, if there is one.
-    fn added_to(&self, text: String) -> serde_json::Result<String> {
-        let Some(StoreUrl { bucket, path: prefix, .. }) = &self.previous else { return Ok(text) };
-        let more = include_str!("../../../../deploy/iam/agent-previous.json")
-            .replace("${PreviousPrefix}/", format!("{prefix}/").trim_start_matches('/'))
-            .replace("${Bucket}", bucket);
-        let mut policy: Document = serde_json::from_str(&text)?;
-        policy.statement.extend(serde_json::from_str::<Document>(&more)?.statement);
-        Ok(serde_json::to_string_pretty(&policy)? + "\n")
-    }
+/// The policy `text` with the statements for the previous cluster, if there is one.
+fn with_previous(text: String, previous: Option<&StoreUrl>) -> serde_json::Result<String> {
+    let Some(StoreUrl { bucket, path: prefix, .. }) = previous else { return Ok(text) };
+    let more = include_str!("../../../../deploy/iam/agent-previous.json")
+        .replace("${PreviousPrefix}/", format!("{prefix}/").trim_start_matches('/'))
+        .replace("${Bucket}", bucket);
+    let mut policy: Document = serde_json::from_str(&text)?;
+    policy.statement.extend(serde_json::from_str::<Document>(&more)?.statement);
+    Ok(serde_json::to_string_pretty(&policy)? + "\n")
 }
 
 #[derive(Serialize, Deserialize)]
@@ -77,7 +60,7 @@ pub(super) fn policy(
     which: Policy,
     settings: &Settings,
     key: Option<&str>,
-    previous: &PreviousFlag,
+    previous: Option<&StoreUrl>,
     region: &str,
     account: &str,
 ) -> Result<String, Problem> {
@@ -116,7 +99,7 @@ pub(super) fn policy(
         .replace("s3.${Region}", &format!("s3.{s3_region}"))
         .replace("${Region}", region)
         .replace("${Account}", account);
-    let text = previous.added_to(text).map_err(|why| {
+    let text = with_previous(text, previous).map_err(|why| {
         Problem::new(Code::Usage, "a bucket or a prefix can't be written into a policy")
             .because(why)
     })?;

@@ -6,11 +6,10 @@
 pub mod iam;
 mod units;
 
-use super::{Context, arguments::AddedFlags, command};
-use crate::{
-    exit::{Code, Problem},
-    render,
-};
+use super::{Context, command};
+use crate::render;
+use agent_ports::store_url::StoreUrl;
+use agent_runtime::exit::{Code, Problem};
 use clap::Subcommand;
 use clap_complete::Shell;
 use std::path::PathBuf;
@@ -44,6 +43,9 @@ pub enum Generate {
         /// For agent-kms: id or ARN of the bucket's default KMS key [default: REQUORUM_S3_SSE_KMS_KEY_ID]
         #[arg(long, value_name = "KEY")]
         kms_key: Option<String>,
+        /// Also allow beginning a new cluster from the one at s3://BUCKET/PREFIX
+        #[arg(long, value_name = "URI", value_parser = iam::in_s3)]
+        previous: Option<StoreUrl>,
     },
     /// Write the systemd units to stdout, as `systemctl cat` shows them
     Units {
@@ -60,11 +62,7 @@ fn account(text: &str) -> Result<String, String> {
     if is_valid { Ok(number) } else { Err("it must have 12 digits".into()) }
 }
 
-pub(super) fn run(
-    context: &Context<'_>,
-    what: &Generate,
-    arguments: &AddedFlags,
-) -> Result<(), Problem> {
+pub(super) fn run(context: &Context<'_>, what: &Generate) -> Result<(), Problem> {
     let failed =
         |why: std::io::Error| Problem::new(Code::Failed, "the files can't be written").because(why);
     let mut text = Vec::new();
@@ -80,7 +78,7 @@ pub(super) fn run(
         Generate::Bash => Some(Shell::Bash),
         Generate::Zsh => Some(Shell::Zsh),
         Generate::Fish => Some(Shell::Fish),
-        Generate::Iam { policy, account, region, kms_key } => {
+        Generate::Iam { policy, account, region, kms_key, previous } => {
             let settings = context.settings()?;
             if super::azure::is_used(settings) {
                 let problem =
@@ -94,8 +92,7 @@ pub(super) fn run(
             let configured =
                 context.values.get("REQUORUM_S3_SSE_KMS_KEY_ID").map(|key| key.value.as_str());
             let key = kms_key.as_deref().or(configured);
-            let previous = arguments.below_verb().get()?;
-            render::raw(&iam::policy(*policy, settings, key, &previous, region, account)?);
+            render::raw(&iam::policy(*policy, settings, key, previous.as_ref(), region, account)?);
             return Ok(());
         }
         Generate::Units { into: Some(dir) } => return units::write(dir).map_err(failed),

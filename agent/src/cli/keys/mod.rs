@@ -9,12 +9,17 @@ use super::{
     direct::connection::{KeyConnection, Members},
     interrupted::unless_interrupted,
 };
-use crate::{config::is_workstation, exit::Problem, render};
+use crate::{config::is_workstation, render};
 use agent_ports::keys::KeySelection;
-use agent_runtime::commands::catalog::LazyCatalog;
-use agent_runtime::commands::keys::{
-    kubernetes,
-    past::{Sources, no_etcd},
+use agent_runtime::{
+    commands::{
+        catalog::LazyCatalog,
+        keys::{
+            kubernetes,
+            past::{Sources, no_etcd},
+        },
+    },
+    exit::Problem,
 };
 use clap::{ArgGroup, Args, Subcommand};
 use std::{ffi::OsString, os::unix::ffi::OsStrExt as _};

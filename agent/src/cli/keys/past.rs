@@ -1,10 +1,7 @@
 //! The flags that name a past state.
 
-use crate::{
-    cli::{Context, times},
-    report::units::seconds,
-};
-use agent_runtime::commands::keys::past::PastPoint;
+use crate::cli::{Context, times};
+use agent_runtime::{commands::keys::past::PastPoint, report::units::seconds};
 use clap::Args;
 
 /// A point in time, in seconds.

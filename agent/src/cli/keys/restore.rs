@@ -4,13 +4,16 @@ use crate::{
     cli::{
         Context, confirm::confirm, operator_commands::check_texts, without_agent::save_silently,
     },
-    exit::Problem,
-    local::{AgentRequest, keys::RestoredKeysDocument, operator_name},
+    local::{AgentRequest, operator_name},
     render,
 };
-use agent_runtime::commands::keys::{
-    past::{PastPoint, Sources},
-    restore::KeyRestorePlan,
+use agent_runtime::{
+    commands::keys::{
+        past::{PastPoint, Sources},
+        restore::KeyRestorePlan,
+    },
+    exit::Problem,
+    report::keys::RestoredKeysDocument,
 };
 use clap::Args;
 

@@ -1,9 +1,8 @@
 //! `kube extract`: writes the files of a bundle into a directory (docs/guides/after-kubeadm-reset.md).
 
 use super::old_cluster::{self, KeyFlags};
-use crate::{
-    bundle::versions::Versions, cli::Context, exit::Problem, render, report::units::moment,
-};
+use crate::{bundle::versions::Versions, cli::Context, render};
+use agent_runtime::{exit::Problem, report::units::moment};
 use clap::Args;
 use std::path::PathBuf;
 

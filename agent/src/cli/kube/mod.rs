@@ -6,7 +6,7 @@ mod old_cluster;
 mod rebuild;
 
 use super::{Context, interrupted::unless_interrupted};
-use crate::exit::Problem;
+use agent_runtime::exit::Problem;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]

@@ -1,29 +1,31 @@
 //! `kube deleted` and `kube undelete` (docs/reference/kube.md).
 
-use crate::cli::{
-    Context,
-    confirm::confirm,
-    keys::{
-        connect, namespace_name,
-        past::{Time, time},
-    },
-    operator_commands::check_texts,
-};
 use crate::{
+    cli::{
+        Context,
+        confirm::confirm,
+        keys::{
+            connect, namespace_name,
+            past::{Time, time},
+        },
+        operator_commands::check_texts,
+    },
     config::{ApiServer, EtcdOwner, StaticPod, is_workstation},
-    exit::{Code, Problem},
     local::{AgentRequest, operator_name},
     render,
 };
-use agent_runtime::commands::keys::{
-    kube::{
-        encryption::Encryption,
-        names::ObjectName,
-        selector::Selector,
-        storage::Storage,
-        undelete::{UndeletePlan, UndeleteRequest},
+use agent_runtime::{
+    commands::keys::{
+        kube::{
+            encryption::Encryption,
+            names::ObjectName,
+            selector::Selector,
+            storage::Storage,
+            undelete::{UndeletePlan, UndeleteRequest},
+        },
+        past::Sources,
     },
-    past::Sources,
+    exit::{Code, Problem},
 };
 use clap::Args;
 use std::path::{Path, PathBuf};

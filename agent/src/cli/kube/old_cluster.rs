@@ -3,12 +3,14 @@
 use crate::{
     bundle::versions::{Credentials, Versions},
     cli::{Context, agent::node_config},
-    driver::Executor,
-    exit::{Code, Problem},
     render,
 };
 use agent_ports::store_url::StoreUrl;
-use agent_runtime::commands::catalog::SnapshotCatalog;
+use agent_runtime::{
+    commands::catalog::SnapshotCatalog,
+    driver::Executor,
+    exit::{Code, Problem},
+};
 use clap::{ArgGroup, Args};
 use std::path::PathBuf;
 

@@ -10,11 +10,13 @@ use crate::{
     },
     cli::{Context, agent::node_config, confirm::confirm, setup, waking::wake_agents},
     config::{self, Settings},
-    exit::{Code, Problem},
     render::{self, kube::RebuildDocument},
 };
 use agent_ports::store_url::StoreUrl;
-use agent_runtime::commands::{rebuild::Successor, stores::discover};
+use agent_runtime::{
+    commands::{rebuild::Successor, stores::discover},
+    exit::{Code, Problem},
+};
 use clap::Args;
 
 const TWO_CLUSTERS: &str = "silent agents do not prove that their machines are gone: if one returns, there are two clusters";

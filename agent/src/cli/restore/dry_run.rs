@@ -7,17 +7,19 @@ use crate::{
         Context,
         cluster_client::{ClusterClient, WatchTime},
     },
-    driver::snapshot::space,
-    exit::{Code, Problem},
     local::{
         AgentRequest,
         documents::{MemberDocument, StatusDocument},
         preview::{DryRunDocument, NodeSteps, PreviewAnswer},
     },
     render,
+};
+use agent_runtime::{
+    commands::{catalog::LazyCatalog, restore::plan::RestorePlan},
+    driver::snapshot::space,
+    exit::{Code, Problem},
     report::node::ReasonDocument,
 };
-use agent_runtime::commands::{catalog::LazyCatalog, restore::plan::RestorePlan};
 use protocol::reason::{Reason, ReasonCode};
 
 /// Asks the agent how it would handle the request, and prints the result.
@@ -59,8 +61,9 @@ pub(super) async fn show(
         loses: forecast.loses,
         nodes: nodes.collect(),
         obstacles,
+        warnings: forecast.warnings,
     };
-    render::dry_run_with_warnings(&document, &forecast.warnings, context.output);
+    render::dry_run(&document, context.output);
     match document.obstacles.first() {
         None => Ok(()),
         Some(first) => {

@@ -6,20 +6,14 @@ use crate::{
         cluster_client::{ClusterClient, WatchTime},
         operator_commands::send,
     },
-    exit::{Code, Problem},
     local::{AgentRequest, operator_name, preview::PreviewAnswer},
     render,
 };
-use agent_runtime::commands::restore::trial::diverged_data;
+use agent_runtime::{
+    commands::restore::trial::diverged_data,
+    exit::{Code, Problem},
+};
 use protocol::divergence::node_source;
-
-#[derive(Debug, Default, clap::Args)]
-pub(in crate::cli) struct KeepFlag {
-    /// After manual work: restore all members from this node's diverged data, and set all other data aside
-    #[arg(long, value_name = "NAME")]
-    #[arg(conflicts_with_all = ["from", "rollback", "revision", "at", "undo", "without", "new_cluster", "snapshot"])]
-    pub(super) keep: Option<String>,
-}
 
 pub(super) async fn request(
     context: &Context<'_>,

@@ -16,17 +16,19 @@ use super::{
     },
     operator_commands::{check_texts, command, send, show_reply},
     snapshot::adopt::permit,
+    wait::WaitFlags,
     without_agent::save_silently,
 };
 use crate::{
     config::EtcdOwner,
-    exit::{Code, Problem},
     local::{AgentRequest, operator_name},
     render,
 };
-use agent_runtime::commands::{catalog::LazyCatalog, restore::plan::RestorePlan};
+use agent_runtime::{
+    commands::{catalog::LazyCatalog, restore::plan::RestorePlan},
+    exit::{Code, Problem},
+};
 use clap::Args;
-pub(super) use keep::KeepFlag;
 
 /// What to restore.
 #[derive(Debug, Args)]
@@ -70,24 +72,27 @@ pub struct RestoreFlags {
     /// Reason to record with the command
     #[arg(long, value_parser = super::reason(), required_unless_present_any = ["dry_run", "new_cluster"])]
     pub because: Option<String>,
+    /// After manual work: restore all members from this node's diverged data, and set all other data aside
+    #[arg(long, value_name = "NAME")]
+    #[arg(conflicts_with_all = ["from", "rollback", "revision", "at", "undo", "without", "new_cluster", "snapshot"])]
+    keep: Option<String>,
+    #[command(flatten)]
+    pub(super) wait: WaitFlags,
 }
 
 /// Returns the key of the snapshot that the request names, if any.
 pub(super) async fn run(
     context: &Context<'_>,
     flags: RestoreFlags,
-    choice: KeepFlag,
 ) -> Result<Option<String>, Problem> {
     flags.from.as_deref().map(crate::config::check_source).transpose()?;
-    if choice.keep.is_some() || flags.goes_back() {
+    if flags.keep.is_some() || flags.goes_back() {
         render::warnings(&keep::displaced_members(context), context.output);
     }
-    match choice.keep {
-        Some(name) if flags.dry_run => return keep::preview(context, &name).await.map(|()| None),
+    match &flags.keep {
+        Some(name) if flags.dry_run => return keep::preview(context, name).await.map(|()| None),
         Some(name) => {
-            return keep::request(context, &name, flags.because.unwrap_or_default())
-                .await
-                .map(|()| None);
+            return keep::request(context, name, flags.reason().into()).await.map(|()| None);
         }
         None => {}
     }

@@ -3,13 +3,15 @@
 use super::RestoreFlags;
 use crate::{
     cli::{Context, agent::node_config_with_keys},
-    driver::Executor,
-    exit::Problem,
     local::operator_name,
     render,
 };
 use agent_ports::store_url::StoreUrl;
-use agent_runtime::commands::new_cluster::{Founder, NewClusterRequest, members};
+use agent_runtime::{
+    commands::new_cluster::{Founder, NewClusterRequest, members},
+    driver::Executor,
+    exit::Problem,
+};
 
 pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(), Problem> {
     let mut request = NewClusterRequest::default();

@@ -6,10 +6,9 @@ use crate::{
         cluster_client::{ClusterClient, WatchTime},
         operator_commands::refusal,
     },
-    exit::Problem,
     local::{AgentRequest, ReplyDocument, preview::PreviewAnswer},
 };
-use agent_runtime::commands::catalog::SnapshotCatalog;
+use agent_runtime::{commands::catalog::SnapshotCatalog, exit::Problem};
 use protocol::version::EtcdVersion;
 
 #[derive(serde::Deserialize)]

@@ -8,12 +8,14 @@ use super::{
 use crate::{
     cli::{PortFactory, agent::node_config},
     config::{EtcdOwner, Settings},
-    driver::Executor,
-    exit::{Code, Problem},
     local::{AgentRequest, ReplyDocument, client, documents::StatusDocument, operator_name},
     render::{self, OutputFormat},
 };
-use agent_runtime::commands::stores::{discover, failed, read_cluster_record};
+use agent_runtime::{
+    commands::stores::{discover, failed, read_cluster_record},
+    driver::Executor,
+    exit::{Code, Problem},
+};
 use protocol::{
     divergence::{Diverged, node_source},
     registry::ClusterRecord,
@@ -24,9 +26,6 @@ use tokio::time::{Instant, sleep, timeout};
 /// How long the agent may take to notice the gate, and to record the diverged data.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(45);
 const BECAUSE: &str = "chosen with `requorum setup`";
-
-/// Makes the ports for these settings.
-pub type FactoryOf = fn(&Settings) -> Box<dyn PortFactory>;
 
 /// The history that the flags keep.
 pub(super) struct Choice {
@@ -42,11 +41,10 @@ impl Choice {
     pub(super) async fn find(
         flags: &SetupFlags,
         settings: &Settings,
-        factory_of: Option<FactoryOf>,
+        factory: &dyn PortFactory,
         output: OutputFormat,
     ) -> Result<Option<Self>, Problem> {
-        let Some(factory) = factory_of.map(|make| make(settings)) else { return Ok(None) };
-        stores::check(flags, settings, &*factory, output).await?;
+        stores::check(flags, settings, factory, output).await?;
         let machine = factory.machine(settings);
         let data = machine.data().await;
         if data.log.owner().is_none() {
@@ -54,7 +52,7 @@ impl Choice {
         }
         let state = machine.memory().await.unwrap_or_default();
         let has_flag = flags.rollback || flags.keep.is_some();
-        let compared = timeout(STORES_TIMEOUT, compare(&*factory, settings, state.uid)).await;
+        let compared = timeout(STORES_TIMEOUT, compare(factory, settings, state.uid)).await;
         let late = |_| Err(Problem::new(Code::StoreUnreachable, "the stores do not answer"));
         let (executor, record, diverged) = match compared.unwrap_or_else(late) {
             Ok(Some(found)) => found,

@@ -23,7 +23,7 @@ pub struct SetupFlags {
     pub(super) rollback: bool,
     /// Region of the bucket and the table, written as AWS_REGION
     #[arg(long)]
-    pub(super) region: Option<String>,
+    pub(crate) region: Option<String>,
     /// Whether the agents delete old snapshots, written as REQUORUM_PRUNE [default: ask on a new node, else off]
     #[arg(long, value_name = "MODE", value_parser = ["automatic", "off"])]
     pub(super) prune: Option<String>,
@@ -36,11 +36,4 @@ pub struct SetupFlags {
     /// Only show what would be written
     #[arg(long, conflicts_with = "yes")]
     pub(super) dry_run: bool,
-}
-
-impl SetupFlags {
-    /// The value of `--region`, which `setup` needs for the stores before any file has it.
-    pub fn region(&self) -> Option<&str> {
-        self.region.as_deref()
-    }
 }

@@ -2,13 +2,13 @@
 
 use crate::{
     config::Settings,
-    exit::{Code, Problem},
-    ports::{
-        etcd::{Etcd, MemberEndpoint},
-        installer::PodInstaller,
-    },
     render::{self, OutputFormat},
 };
+use agent_ports::{
+    etcd::{Etcd, MemberEndpoint},
+    installer::PodInstaller,
+};
+use agent_runtime::exit::{Code, Problem};
 use protocol::{observation::probes, pod::APPLIED_WITHIN};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};

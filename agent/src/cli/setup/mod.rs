@@ -7,27 +7,23 @@
 mod choice;
 mod flags;
 mod member;
-pub mod pod;
+mod pod;
 mod removal;
 pub(super) mod stores;
 
-use super::confirm::{ask, confirm};
+use super::{
+    PortFactory,
+    confirm::{ask, confirm},
+};
 use crate::{
     config::{self, EtcdUnit, OWN_FILE, Settings, SourcedValues, flags::Flags},
-    exit::{Code, Problem, SettingError},
-    local::{
-        extended::Extended,
-        setup::{ChoiceFields, SetupDocument},
-    },
-    ports::{
-        installer::{AddedLines, Installer, Sandbox},
-        service::NotOwned,
-        snapshots::supports_quarantine,
-    },
+    installer::{self, AddedLines, Sandbox},
+    local::setup::SetupDocument,
     render::{self, OutputFormat},
 };
+use agent_ports::{service::NotOwned, snapshots::supports_quarantine};
+use agent_runtime::exit::{Code, Problem, SettingError};
 use choice::Choice;
-pub use choice::FactoryOf;
 pub use flags::SetupFlags;
 use std::{collections::BTreeMap, path::Path};
 
@@ -39,28 +35,18 @@ const ETCD_DIR: &str = "REQUORUM_ETCD_DIR";
 /// Runs `setup`. `given`: the settings on the command line, which are written too.
 ///
 /// # Errors
-/// [`Code::Usage`]: a flag or a setting is missing or wrong. [`Code::Refused`]: an existing line conflicts, or the user
-/// declined. [`Code::Failed`]: systemd does not answer, or a file can't be written.
+/// [`Code::Usage`]: a flag or a setting is missing or wrong. [`Code::Refused`]: an existing line conflicts, the user
+/// declined, or etcd was rebuilt and no flag says what to keep.
+/// [`Code::Failed`]: systemd does not answer, or a file can't be written.
 pub async fn run(
     flags: &SetupFlags,
     given: &Flags,
     output: OutputFormat,
-    installer: &dyn Installer,
+    factory: &dyn PortFactory,
 ) -> Result<(), Problem> {
-    run_with(flags, given, output, installer, None).await
-}
-
-/// As [`run`]. With `factory_of` it first asks the stores whether this node's etcd was rebuilt.
-///
-/// # Errors
-/// As [`run`]. [`Code::Refused`] also if etcd was rebuilt, and no flag says what to keep.
-pub async fn run_with(
-    flags: &SetupFlags,
-    given: &Flags,
-    output: OutputFormat,
-    installer: &dyn Installer,
-    factory_of: Option<FactoryOf>,
-) -> Result<(), Problem> {
+    if pod::applies(flags)? {
+        return pod::run(flags, given, output, factory).await;
+    }
     if flags.remove {
         return Err(Problem::new(
             Code::Usage,
@@ -75,23 +61,22 @@ pub async fn run_with(
         ));
     }
     // no question is asked of a host that can't be set up
-    let (unit, settings, _) = plan(flags, given, installer).await?;
+    let (unit, settings, _) = plan(flags, given).await?;
     // only etcd itself can tell which version a script or a container runs
-    if let Some(etcd) = factory_of.and_then(|make| make(&settings).etcd(&settings))
-        && let Some(version) = member::running_version(&*etcd, &settings).await
+    if let Some(version) = member::running_version(&*factory.etcd(&settings), &settings).await
         && !supports_quarantine(&version)
     {
         let why =
             format!("etcd is {version}, and a restore needs 3.5.13 or newer: upgrade etcd first");
         return Err(refusal(&unit.name, NotOwned::Unfit(why)));
     }
-    let choice = Choice::find(flags, &settings, factory_of, output).await?;
+    let choice = Choice::find(flags, &settings, factory, output).await?;
     let flags = &ask_about_pruning(flags, output).await?;
-    let (unit, settings, mut document) = plan(flags, given, installer).await?;
+    let (unit, settings, mut document) = plan(flags, given).await?;
     let sandbox = Sandbox::read(&settings.exec_config()).await;
     document.files.extend(sandbox.drop_in());
     let write = async |document: &SetupDocument| {
-        installer.write(&unit, &document.files).await.map_err(|why| {
+        installer::write(&unit, &document.files).await.map_err(|why| {
             Problem::new(Code::Failed, format!("the setup of {} did not complete", unit.name))
                 .because(why)
                 .next("as root: systemctl daemon-reload, then rerun this command; it adds what is missing")
@@ -152,12 +137,11 @@ async fn show_and_write(
     if is_text {
         render::setup(&document, output);
     }
-    let mut added = ChoiceFields::default();
     if let Some(choice) = choice {
-        added.warnings.extend(choice.warning.clone());
-        added.warnings.push(choice.describe());
+        document.warnings.extend(choice.warning.clone());
+        document.warnings.push(choice.describe());
     }
-    render::warnings(&added.warnings, output);
+    render::warnings(&document.warnings, output);
     let has_work = !document.files.is_empty() || choice.is_some();
     let mut result = "nothing is missing\n  next: requorum doctor".to_owned();
     if has_work && flags.dry_run {
@@ -176,14 +160,14 @@ async fn show_and_write(
             document.written = true;
         }
         if let Some(choice) = choice {
-            let answer = added.requested.insert(choice.request(output).await?);
+            let answer = document.requested.insert(choice.request(output).await?);
             result = format!("this node is set up; {answer}\n  next: requorum status");
         }
     }
     if is_text {
         render::message(&result, output);
     } else {
-        render::setup_json(&Extended::new(document, added));
+        render::setup(&document, output);
     }
     Ok(())
 }
@@ -218,11 +202,10 @@ fn refusal(unit: &str, why: NotOwned) -> Problem {
 async fn plan(
     flags: &SetupFlags,
     given: &Flags,
-    installer: &dyn Installer,
 ) -> Result<(EtcdUnit, Settings, SetupDocument), Problem> {
     let mut wanted = wanted_by_flags(flags, given)?;
     let stored = config::stored_values()?;
-    let name = unit_name(flags, &stored, installer).await?;
+    let name = unit_name(flags, &stored).await?;
     wanted
         .splice(..0, [("REQUORUM_SERVICE".into(), "systemd".into()), (UNIT.into(), name.clone())]);
     let mut lines = missing_lines(&wanted, &stored)?;
@@ -230,7 +213,7 @@ async fn plan(
     let mut values = config::merge_settings(&Flags::default(), variables, true)?;
     let unit = config::unit_of(&values)?;
     let refused = |why| refusal(&name, why);
-    let plan = installer.plan(&unit).await.map_err(refused)?;
+    let plan = installer::plan(&unit).await.map_err(refused)?;
     let etcd_dir = plan.etcd_dir.filter(|_| !values.contains_key(ETCD_DIR));
     if let Some(dir) = &etcd_dir {
         lines.push(line(ETCD_DIR, &dir.display().to_string())?);
@@ -240,7 +223,7 @@ async fn plan(
     }
     let mut settings = settings_of(values, &name, &plan.places)?;
     settings.etcd_dir = etcd_dir.unwrap_or(settings.etcd_dir);
-    installer.check(&unit, &settings).await.map_err(refused)?;
+    installer::check(&unit, &settings.exec_config()).await.map_err(refused)?;
     // the settings come first, because the gate needs them
     let own = (!lines.is_empty()).then(|| AddedLines { path: OWN_FILE.into(), lines });
     let document = SetupDocument {
@@ -250,20 +233,18 @@ async fn plan(
         data_dir: settings.data_dir.display().to_string(),
         files: own.into_iter().chain(plan.drop_ins).collect(),
         written: false,
+        warnings: Vec::new(),
+        requested: None,
     };
     Ok((unit, settings, document))
 }
 
 /// The unit that the flag names, else the settings, else the only one that runs etcd.
-async fn unit_name(
-    flags: &SetupFlags,
-    stored: &SourcedValues,
-    installer: &dyn Installer,
-) -> Result<String, Problem> {
+async fn unit_name(flags: &SetupFlags, stored: &SourcedValues) -> Result<String, Problem> {
     if let Some(name) = flags.unit.as_ref().or_else(|| stored_unit(stored)) {
         return Ok(format!("{}.service", name.trim_end_matches(".service")));
     }
-    let found = installer.etcd_units().await;
+    let found = installer::etcd_units().await;
     let embeds = [("k3s", "/var/lib/rancher/k3s"), ("RKE2", "/var/lib/rancher/rke2")];
     let embeds = embeds.iter().find(|(_, dir)| Path::new(dir).exists());
     if let Some((name, _)) = embeds.filter(|_| found.as_ref().map_or(true, Vec::is_empty)) {

@@ -5,37 +5,28 @@
 
 use super::{
     SetupFlags,
-    choice::{Choice, FactoryOf},
+    choice::Choice,
     member::{PodMember, incomplete, running_version},
     missing_lines, removal, settings_of, wanted_by_flags,
 };
 use crate::{
     bundle::saving::BundleSaver,
-    cli::confirm::read_line,
+    cli::{PortFactory, confirm::read_line},
     config::{
         self, EtcdOwner, OWN_FILE, Settings, SourcedValues, StaticPod, flags::Flags,
         snapshots::BUNDLE_RECIPIENTS,
     },
-    exit::{Code, Problem},
+    installer::{AddedLines, PodInstaller, Sandbox},
     local::setup::SetupDocument,
-    ports::{
-        etcd::Etcd,
-        installer::{AddedLines, PodInstaller, Sandbox},
-    },
     render::OutputFormat,
 };
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use agent_runtime::exit::{Code, Problem};
+use std::{collections::BTreeMap, path::Path};
 
 const MANIFEST: &str = "REQUORUM_POD_MANIFEST";
 
-/// Makes a client for the etcd of these settings.
-pub type EtcdOf = fn(&Settings) -> Arc<dyn Etcd>;
-
 /// Whether this host's etcd is a static pod, unless the flags or the settings name a unit.
-///
-/// # Errors
-/// The settings can't be read.
-pub fn applies(flags: &SetupFlags) -> Result<bool, Problem> {
+pub(super) fn applies(flags: &SetupFlags) -> Result<bool, Problem> {
     let stored = config::stored_values()?;
     if flags.unit.is_some() || super::stored_unit(&stored).is_some() {
         return Ok(false);
@@ -46,32 +37,15 @@ pub fn applies(flags: &SetupFlags) -> Result<bool, Problem> {
         || Path::new(StaticPod::MANIFEST).exists())
 }
 
-/// Runs `setup` for a static pod.
-///
-/// # Errors
-/// As [`super::run`]. [`Code::Refused`] also if another member is not healthy.
-pub async fn run(
+/// Runs `setup` for a static pod. It is refused if another member is not healthy.
+pub(super) async fn run(
     flags: &SetupFlags,
     given: &Flags,
     output: OutputFormat,
-    etcd_of: EtcdOf,
-) -> Result<(), Problem> {
-    run_with(flags, given, output, etcd_of, None).await
-}
-
-/// As [`run`]. With `factory_of` it first asks the stores whether this node's etcd was rebuilt.
-///
-/// # Errors
-/// As [`run`] and [`super::run_with`].
-pub async fn run_with(
-    flags: &SetupFlags,
-    given: &Flags,
-    output: OutputFormat,
-    etcd_of: EtcdOf,
-    factory_of: Option<FactoryOf>,
+    factory: &dyn PortFactory,
 ) -> Result<(), Problem> {
     let (installer, settings, _) = plan(flags, given)?;
-    let member = PodMember { etcd: etcd_of(&settings), installer, settings, output };
+    let member = PodMember { etcd: factory.etcd(&settings), installer, settings, output };
     if flags.remove {
         return removal::run(&member, flags).await;
     }
@@ -85,7 +59,7 @@ pub async fn run_with(
     if let Some(why) = changed.filter(|_| !flags.rollback) {
         return Err(unfit(why));
     }
-    let choice = Choice::find(flags, settings, factory_of, output).await?;
+    let choice = Choice::find(flags, settings, factory, output).await?;
     add_gate(&member, choice.as_ref(), flags, given).await?;
     if let Some(pod) = pod.filter(|_| !flags.dry_run) {
         pod.record_authority(&settings.state_dir).map_err(incomplete)?;
@@ -122,6 +96,8 @@ async fn add_gate(
             .chain(installer.changes())
             .collect(),
         written: false,
+        warnings: Vec::new(),
+        requested: None,
     };
     PodInstaller::check_writable(&document.files).map_err(unfit)?;
     let restarts = runs && !installer.has_gate();

@@ -7,10 +7,10 @@ use super::{
 use crate::{
     cli::{agent::lock_state_dir, confirm::confirm},
     config::stored_values,
-    exit::{Code, Problem},
-    ports::installer::Sandbox,
+    installer::Sandbox,
     render,
 };
+use agent_runtime::exit::{Code, Problem};
 
 pub(super) async fn run(member: &PodMember, flags: &SetupFlags) -> Result<(), Problem> {
     let PodMember { installer, output, .. } = member;

@@ -4,15 +4,16 @@ use super::flags::SetupFlags;
 use crate::{
     cli::{PortFactory, agent::node_config, lock::is_table_missing},
     config::{OWN_FILE, Settings},
-    driver::Executor,
-    exit::{Code, Problem},
-    ports::etcd::MemberEndpoint,
     render::{self, OutputFormat},
 };
-use agent_ports::store_url::StoreUrl;
-use agent_runtime::commands::{
-    lost_cluster::successors,
-    stores::{discover, read_cluster_record},
+use agent_ports::{etcd::MemberEndpoint, store_url::StoreUrl};
+use agent_runtime::{
+    commands::{
+        lost_cluster::successors,
+        stores::{discover, read_cluster_record},
+    },
+    driver::Executor,
+    exit::{Code, Problem},
 };
 use protocol::divergence::has_wrong_prefix;
 use std::time::Duration;

@@ -2,11 +2,13 @@
 
 use crate::{
     cli::{Context, operator_commands},
-    exit::{Code, Problem},
     local::{AgentRequest, ReplyDocument, operator_name},
     render,
 };
-use agent_runtime::commands::adoption::AdoptionPlan;
+use agent_runtime::{
+    commands::adoption::AdoptionPlan,
+    exit::{Code, Problem},
+};
 use protocol::{cluster::Digest, limits::BECAUSE_MAX, registry::adoption};
 use std::sync::OnceLock;
 

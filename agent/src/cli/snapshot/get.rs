@@ -1,10 +1,9 @@
 //! `snapshot get`: writes a snapshot as one plain file, as `etcdctl snapshot save` would have written it.
 
-use crate::{
-    cli::Context,
+use crate::{cli::Context, render};
+use agent_runtime::{
     driver::snapshot::temporary_file::TemporaryFile,
     exit::{Code, Problem},
-    render,
     report::units::size,
 };
 use std::{io, path::Path};

@@ -4,17 +4,16 @@
 pub(super) mod adopt;
 mod get;
 
-use super::azure;
 use super::{
-    Context,
+    Context, azure,
     interrupted::{input_closed, unless_interrupted},
 };
-use crate::{
+use crate::render;
+use agent_runtime::{
+    commands::{pruning::PrunePlan, rehearsal},
     exit::{Code, Problem},
-    render,
     report::units::seconds,
 };
-use agent_runtime::commands::{pruning::PrunePlan, rehearsal};
 use clap::{Args, Subcommand};
 use protocol::retention::RetentionPolicy;
 use std::{num::NonZeroUsize, path::PathBuf};
@@ -96,13 +95,6 @@ pub enum SnapshotVerb {
     },
 }
 
-/// How the agent runs `rehearse`.
-#[derive(Debug, Default, Args)]
-pub(super) struct ForAgentFlag {
-    #[arg(long, hide = true, value_parser = ["verify", "rehearse"])]
-    for_agent: Option<String>,
-}
-
 impl SnapshotVerb {
     /// Whether it changes anything in the stores.
     pub(super) const fn writes(&self) -> bool {
@@ -115,9 +107,9 @@ impl SnapshotVerb {
 pub(super) async fn run(
     context: &Context<'_>,
     what: SnapshotVerb,
-    caller: ForAgentFlag,
+    for_agent: Option<String>,
 ) -> Result<(), Problem> {
-    if let (Some(depth), SnapshotVerb::Rehearse { key: Some(key) }) = (caller.for_agent, &what) {
+    if let (Some(depth), SnapshotVerb::Rehearse { key: Some(key) }) = (for_agent, &what) {
         return unless_interrupted(
             test_for_agent(context, key, depth == "verify"),
             "its temporary files are removed",

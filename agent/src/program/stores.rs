@@ -1,10 +1,6 @@
-//! Makes the clients of the store that the settings name. It is part of the program, not of the library.
+//! Makes the clients of the store that the settings name.
 
-use agent::{
-    config::Settings,
-    driver::lock::Locks,
-    exit::{Code, Problem},
-};
+use crate::config::Settings;
 use agent_aws::{
     aws::{self, NoClients, ec2::Ec2, time::StoreTime},
     azure::{Account, AzureStore},
@@ -14,6 +10,10 @@ use agent_aws::{
 use agent_ports::{
     cloud::Cloud, object_store::ObjectStore, preflight::BucketChecks, requests::RequestCounter,
     store_url::Scheme,
+};
+use agent_runtime::{
+    driver::lock::Locks,
+    exit::{Code, Problem},
 };
 use protocol::{coordinator::CloudTrust, lock::LockKind};
 use std::{path::PathBuf, sync::Arc};

@@ -1,10 +1,8 @@
 //! Tests the agent's unix socket with valid and invalid requests. The test itself takes the place of the
 //! agent's loop.
 
-use agent::{
-    driver::messages::{AgentMessage, AgentView},
-    local::{AgentRequest, ReplyDocument, client, server},
-};
+use crate::local::{AgentRequest, ReplyDocument, client, server};
+use agent_runtime::driver::messages::{AgentMessage, AgentView};
 use protocol::{
     coordinator as core,
     reason::{Reason, ReasonCode},
@@ -55,6 +53,11 @@ fn view_without_seats() -> AgentView {
     }
 }
 
+fn start(socket: &Path, messages: mpsc::Sender<AgentMessage>) {
+    let source = server::StatusSource { messages, executor: None, newest: Default::default() };
+    tokio::spawn(server::serve(server::bind(socket).expect("bound"), source));
+}
+
 /// Sends these bytes and reads the reply to its end.
 async fn raw(socket: &Path, bytes: &[u8]) -> ReplyDocument {
     let mut stream = UnixStream::connect(socket).await.expect("a server");
@@ -72,8 +75,7 @@ async fn invalid_requests_are_refused_and_the_next_one_is_served() {
     let dir = tempfile::tempdir().expect("a scratch directory");
     let socket = dir.path().join("agent.sock");
     let (messages, mut received) = mpsc::channel(1);
-    let listener = server::bind(&socket).expect("bound");
-    tokio::spawn(server::serve(listener, messages, "/nonexistent".into()));
+    start(&socket, messages);
     for bytes in [&b"{}\n"[..], b"\xff\xfe\n", b"", b"{\"request\":\"status\"}", b"[1,2]\n"] {
         let reply_document = raw(&socket, bytes).await;
         assert!(
@@ -110,11 +112,7 @@ async fn a_line_without_an_end_is_refused() {
     let dir = tempfile::tempdir().expect("a scratch directory");
     let socket = dir.path().join("agent.sock");
     let (messages, _received) = mpsc::channel(1);
-    tokio::spawn(server::serve(
-        server::bind(&socket).expect("bound"),
-        messages,
-        "/nonexistent".into(),
-    ));
+    start(&socket, messages);
     let reply_document = raw(&socket, &vec![b' '; 64 * 1024]).await;
     assert_eq!(reply_document.code, "BAD_REQUEST");
 }
@@ -124,8 +122,7 @@ async fn a_request_above_the_limit_is_refused_with_the_limit() {
     let dir = tempfile::tempdir().expect("a scratch directory");
     let socket = dir.path().join("agent.sock");
     let (messages, _received) = mpsc::channel(1);
-    let listener = server::bind(&socket).expect("bound");
-    tokio::spawn(server::serve(listener, messages, "/nonexistent".into()));
+    start(&socket, messages);
     let pause = |bytes| AgentRequest::Pause { because: "x".repeat(bytes) };
     // the first is read completely, the second is not, and the third is larger than any socket's buffer
     for (bytes, limit) in [(5_000, "4096 bytes"), (66_000, "64 KiB"), (5_000_000, "64 KiB")] {
@@ -145,11 +142,7 @@ async fn an_ending_agent_reports_that() {
     let dir = tempfile::tempdir().expect("a scratch directory");
     let socket = dir.path().join("agent.sock");
     let (messages, received) = mpsc::channel(1);
-    tokio::spawn(server::serve(
-        server::bind(&socket).expect("bound"),
-        messages,
-        "/nonexistent".into(),
-    ));
+    start(&socket, messages);
     drop(received);
     let reply_document: ReplyDocument =
         client::ask(&socket, &AgentRequest::Abort).await.expect("answered");
