@@ -1,9 +1,9 @@
 //! Requorum's command line, and the place where the parts of an agent are put together.
 //!
-//! In reading order: the settings ([`config`]), the agent's socket ([`local`]), the verbs ([`cli`]), their output
+//! In reading order: the settings (`config`), the agent's socket ([`local`]), the verbs ([`cli`]), their output
 //! ([`render`]), and [`main`], which joins them.
 
-pub mod config;
+mod config;
 mod installer;
 pub mod local;
 mod bundle;
@@ -13,6 +13,7 @@ mod program;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod readers;
 
+pub use config::instance_or_default;
 pub use program::main;
 
 pub use agent_ports as ports;

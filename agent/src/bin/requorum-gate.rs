@@ -1,7 +1,7 @@
 //! The program `requorum-gate`: the first process of etcd's container in a pod. `build.rs` links it
 //! statically, because etcd's images have no C library.
 
-use agent::config::instance_or_default;
+use agent::instance_or_default;
 use agent_host::pod::{files::GateFiles, gate, sidecar::Sidecar};
 use std::{error::Error, process::ExitCode};
 

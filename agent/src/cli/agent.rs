@@ -45,7 +45,7 @@ use tokio::{
 ///
 /// # Errors
 /// [`Code::Held`] if another agent runs here.
-pub fn lock_state_dir(settings: &Settings) -> Result<File, Problem> {
+pub(crate) fn lock_state_dir(settings: &Settings) -> Result<File, Problem> {
     let dir = &settings.state_dir;
     let cannot = |error: std::io::Error| {
         Problem::new(Code::Usage, format!("REQUORUM_STATE_DIR {} can't be used", dir.display()))
@@ -67,21 +67,21 @@ pub fn lock_state_dir(settings: &Settings) -> Result<File, Problem> {
 }
 
 /// etcd's tools are missing or too old.
-pub fn no_tools(error: &SnapshotError) -> Problem {
+pub(crate) fn no_tools(error: &SnapshotError) -> Problem {
     Problem::new(Code::Usage, "etcd's tools on this machine can't be used for a restore")
         .because(error)
         .next("install etcd, etcdctl and etcdutl 3.5.13 or newer, or set REQUORUM_ETCD_DIR. Under kubeadm they are copied from etcd's pod: run `requorum setup`, and start the kubelet. In a StatefulSet they come from the value `etcd.image`")
 }
 
 /// An agent can't control etcd, or can't check that it does. Either way it must not start.
-pub fn not_owned(settings: &Settings, error: &NotOwned) -> Problem {
+pub(crate) fn not_owned(settings: &Settings, error: &NotOwned) -> Problem {
     let (says, next) = settings.owner.kind().advice(&Err(NotOwned::Unfit(error.to_string())));
     Problem { next, ..Problem::new(Code::Usage, says).because(error) }
 }
 
 /// The test of conditional writes failed. With a store that ignores conditions two agents could become
 /// leader, so no agent works with it.
-pub fn unproven(error: &ProbeError) -> Problem {
+pub(crate) fn unproven(error: &ProbeError) -> Problem {
     match error {
         ProbeError::Unknown(error @ StoreError::Unsupported(_)) => {
             let text =
@@ -115,24 +115,24 @@ pub fn unproven(error: &ProbeError) -> Problem {
 }
 
 /// What an agent needs besides its settings and ports.
-pub struct AgentParts {
+pub(crate) struct AgentParts {
     /// Hears that the agent's loop runs.
-    pub watchdog: Arc<dyn Watchdog>,
+    pub(crate) watchdog: Arc<dyn Watchdog>,
     /// For the tasks beside that loop.
-    pub background: BackgroundSettings,
+    pub(crate) background: BackgroundSettings,
     /// Counts the requests to the stores.
-    pub requests: RequestCounter,
+    pub(crate) requests: RequestCounter,
     /// Tests a restore.
-    pub rehearser: Arc<dyn Rehearser>,
+    pub(crate) rehearser: Arc<dyn Rehearser>,
     /// Repeats those checks of `doctor` that a restore depends on.
-    pub node_checks: Arc<dyn NodeChecks>,
+    pub(crate) node_checks: Arc<dyn NodeChecks>,
 }
 
 /// Runs until SIGTERM or SIGINT. etcd keeps running afterwards.
 ///
 /// # Errors
 /// Why the agent could not start.
-pub async fn run(
+pub(crate) async fn run(
     settings: &Settings,
     values: &SourcedValues,
     ports: Ports,

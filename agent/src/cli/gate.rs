@@ -86,7 +86,7 @@ pub(super) async fn decide_start(context: &Context<'_>) -> Result<(), Problem> {
 }
 
 /// The agent's answer to the gate of a static pod. That gate knows etcd's flags, and keeps it from founding a cluster.
-pub async fn decide_for_pod(context: &Context<'_>, settings: &Settings) -> StartDecision {
+pub(crate) async fn decide_for_pod(context: &Context<'_>, settings: &Settings) -> StartDecision {
     let mut settings = settings.clone();
     settings.etcd_environment.push(("ETCD_INITIAL_CLUSTER_STATE".into(), "existing".into()));
     let (data, state) = match read_machine(context, &settings).await {

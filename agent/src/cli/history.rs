@@ -13,7 +13,7 @@ use protocol::reason::ReasonCode;
 
 /// Which events are shown.
 #[derive(Debug, Args)]
-pub struct HistoryFlags {
+pub(crate) struct HistoryFlags {
     /// Show the last restore, restart or replacement step by step
     #[arg(long)]
     last: bool,

@@ -3,7 +3,7 @@
 //! Dropping the verb's work removes its files and child processes. `main` waits until its uploads are
 //! aborted.
 
-pub use agent_host::process::hangup::hung_up;
+pub(crate) use agent_host::process::hangup::hung_up;
 use agent_runtime::exit::{Code, Problem};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::{future::Future, io};

@@ -42,7 +42,7 @@ pub(super) async fn create_table(context: &Context<'_>) -> Result<(), Problem> {
 ///
 /// # Errors
 /// A store can't be used.
-pub async fn create_table_if_needed(locks: &Locks) -> Result<bool, Problem> {
+pub(crate) async fn create_table_if_needed(locks: &Locks) -> Result<bool, Problem> {
     if !needs_table(locks).await {
         return Ok(false);
     }

@@ -5,7 +5,7 @@
 //! `without_agent` and `snapshot` work on the stores directly. `gate` and `restarting` decide whether etcd
 //! may start.
 
-pub mod parsing;
+pub(crate) mod parsing;
 mod azure;
 mod help;
 mod times;
@@ -21,22 +21,22 @@ mod restarting;
 mod repair_table;
 mod away;
 mod witness;
-pub mod lock;
+pub(crate) mod lock;
 mod gate;
 mod doctor;
-pub mod interrupted;
-pub mod pod;
+pub(crate) mod interrupted;
+pub(crate) mod pod;
 mod progress;
-pub mod history;
-pub mod keys;
+pub(crate) mod history;
+pub(crate) mod keys;
 mod kube;
-pub mod restore;
-pub mod generating;
-pub mod snapshot;
-pub mod setup;
-pub mod agent;
+pub(crate) mod restore;
+pub(crate) mod generating;
+pub(crate) mod snapshot;
+pub(crate) mod setup;
+pub(crate) mod agent;
 
-pub use doctor::readiness::node_checks;
+pub(crate) use doctor::readiness::node_checks;
 
 use crate::{
     config::{Settings, SourcedValues, flags::Flags, shown},
@@ -63,13 +63,12 @@ use clap::{
     CommandFactory as _, Parser, Subcommand,
     builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser},
 };
-pub use gate::decide_for_pod;
+pub(crate) use gate::decide_for_pod;
 
 /// Where the tests of the pages find the parser.
 pub mod etcdadm {
     pub use super::CommandLine;
 }
-use kube::KubeVerb;
 use protocol::{divergence::OtherDataDir, lock::LockKind};
 use std::{path::PathBuf, sync::Arc};
 
@@ -83,16 +82,16 @@ use std::{path::PathBuf, sync::Arc};
 pub struct CommandLine {
     /// The verb.
     #[command(subcommand)]
-    pub verb: Verb,
+    pub(crate) verb: Verb,
     /// Format of output (stdout) and errors (stderr)
     #[arg(short, long, value_enum, default_value = "table", global = true)]
-    pub output: OutputFormat,
+    pub(crate) output: OutputFormat,
     /// Format of log lines (stderr); set REQUORUM_LOG=debug for more detail
     #[arg(long, value_enum, default_value = "text", global = true)]
-    pub log: LogFormat,
+    pub(crate) log: LogFormat,
     /// Settings that are given as flags.
     #[command(flatten)]
-    pub flags: Flags,
+    pub(crate) flags: Flags,
 }
 
 /// The definition of the whole command line, with its help.
@@ -102,7 +101,7 @@ pub fn command() -> clap::Command {
 
 /// How log lines are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum LogFormat {
+pub(crate) enum LogFormat {
     /// Plain text
     Text,
     /// One JSON object per line
@@ -111,7 +110,7 @@ pub enum LogFormat {
 
 /// The verbs.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub(crate) enum Verb {
     /// Run this node's agent in the foreground
     Agent {
         /// Create a new, empty cluster if there is none under this prefix
@@ -278,7 +277,7 @@ pub enum Verb {
     Away(away::AwayFlags),
     /// Bring deleted Kubernetes objects back, or rebuild a lost control plane
     #[command(subcommand)]
-    Kube(KubeVerb),
+    Kube(kube::KubeVerb),
     /// Prepare the pod of a StatefulSet, or let its volume start etcd
     #[command(subcommand)]
     Pod(pod::PodVerb),
@@ -286,36 +285,36 @@ pub enum Verb {
 
 impl Verb {
     /// Whether it takes only the settings of the stores, and a temporary directory.
-    pub fn runs_as_on_a_workstation(&self, values: &SourcedValues) -> bool {
+    pub(crate) fn runs_as_on_a_workstation(&self, values: &SourcedValues) -> bool {
         let only_reads_the_bucket = matches!(
             self,
             Self::History(_)
                 | Self::Generate(generating::Generate::Iam { .. })
-                | Self::Kube(KubeVerb::Deleted(_))
+                | Self::Kube(kube::KubeVerb::Deleted(_))
         ) || matches!(self, Self::Keys(verb) if verb.is_offline())
             || matches!(self, Self::Snapshot { verb, .. } if !verb.writes());
         // The node's own files may be missing. A rebuild reads two clusters, and the state directory must belong to one.
-        matches!(self, Self::Kube(KubeVerb::Rebuild(_) | KubeVerb::Extract(_)))
+        matches!(self, Self::Kube(kube::KubeVerb::Rebuild(_) | kube::KubeVerb::Extract(_)))
             || (only_reads_the_bucket && crate::config::is_workstation(values))
     }
 
     /// The `--region` of a verb that needs the stores before any file names their region.
-    pub fn region(&self) -> Option<&str> {
+    pub(crate) fn region(&self) -> Option<&str> {
         if let Self::Setup(flags) = self {
             return flags.region.as_deref();
         }
         let Self::Kube(verb) = self else { return None };
         match verb {
-            KubeVerb::Rebuild(flags) => flags.region.as_deref(),
-            KubeVerb::Extract(flags) => flags.region.as_deref(),
-            KubeVerb::Deleted(_) | KubeVerb::Undelete(_) => None,
+            kube::KubeVerb::Rebuild(flags) => flags.region.as_deref(),
+            kube::KubeVerb::Extract(flags) => flags.region.as_deref(),
+            kube::KubeVerb::Deleted(_) | kube::KubeVerb::Undelete(_) => None,
         }
     }
 }
 
 /// The flags of `join` and `remove`.
 #[derive(Debug, clap::Args)]
-pub struct MemberFlags {
+pub(crate) struct MemberFlags {
     /// Reason to record with the command
     #[arg(long, value_parser = reason(), default_value = "asked for by an operator")]
     because: String,
@@ -328,7 +327,7 @@ pub struct MemberFlags {
 
 /// Repeats a verb.
 #[derive(Clone, Copy, Debug, clap::Args)]
-pub struct WatchFlag {
+pub(crate) struct WatchFlag {
     /// Refresh every SECONDS (default: 2) until interrupted
     #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
@@ -337,7 +336,7 @@ pub struct WatchFlag {
 
 /// What to do with the settings.
 #[derive(Debug, Subcommand)]
-pub enum Config {
+pub(crate) enum Config {
     /// Validate the settings and show their effective values
     Show {
         /// Also show the source of each value: a flag, the environment, a file, or `-` for the default
@@ -364,13 +363,13 @@ fn lock_kind() -> impl TypedValueParser<Value = LockKind> {
 
 /// Turns a failure of the gate into the exit code that makes etcd's unit fail, so that systemd shows it and
 /// tries again. "Not yet" keeps its code, with which systemd skips the start: the agent starts etcd later.
-pub fn as_gate_problem(problem: Problem) -> Problem {
+pub(crate) fn as_gate_problem(problem: Problem) -> Problem {
     if problem.code == Code::Failed { problem } else { Problem { code: Code::Fenced, ..problem } }
 }
 
 /// Makes ports when a verb needs them, because some verbs must work without the stores.
 #[async_trait]
-pub trait PortFactory: Send + Sync {
+pub(crate) trait PortFactory: Send + Sync {
     /// All ports. It was not tested whether the stores honour conditional writes.
     async fn ports(&self, settings: &Settings) -> Result<Ports, Problem>;
     /// The data directory and the stored state of this machine. No store is asked.
@@ -411,27 +410,27 @@ pub trait PortFactory: Send + Sync {
 }
 
 /// What a verb needs: the settings, the output format, and the ways to etcd, the stores and this machine.
-pub struct Context<'a> {
+pub(crate) struct Context<'a> {
     /// The settings of this node, or what is wrong with them. Wrong settings don't matter to a verb that only
     /// asks a running agent: it needs the state directory alone.
-    pub settings: Result<Settings, Problem>,
+    pub(crate) settings: Result<Settings, Problem>,
     /// The settings as they were given, each with its source.
-    pub values: SourcedValues,
+    pub(crate) values: SourcedValues,
     /// The agent's state directory.
-    pub state_dir: PathBuf,
+    pub(crate) state_dir: PathBuf,
     /// The format of answers.
-    pub output: OutputFormat,
+    pub(crate) output: OutputFormat,
     /// etcd's client API.
-    pub etcd: Arc<dyn Etcd>,
+    pub(crate) etcd: Arc<dyn Etcd>,
     /// Makes the other ports.
-    pub factory: &'a dyn PortFactory,
+    pub(crate) factory: &'a dyn PortFactory,
     /// Progress of the verb's long-running work.
-    pub progress: ProgressMeter,
+    pub(crate) progress: ProgressMeter,
 }
 
 impl Context<'_> {
     /// The agent's socket.
-    pub fn socket(&self) -> PathBuf {
+    pub(crate) fn socket(&self) -> PathBuf {
         self.state_dir.join("agent.sock")
     }
 
@@ -469,7 +468,7 @@ fn show_settings(context: &Context<'_>, origin: bool) -> Result<(), Problem> {
 ///
 /// # Errors
 /// Why the verb failed, with its exit code.
-pub async fn execute(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
+pub(crate) async fn execute(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
     let wait = wait::Wait::prepare(context, &verb).await?;
     let mut source = None;
     let send = |request| operator_commands::send_unless_interrupted(context, request);

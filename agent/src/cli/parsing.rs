@@ -21,7 +21,7 @@ impl CommandLine {
 }
 
 /// A wrong command line as a failure for `-o json`; `None` if it does not ask for JSON, or asks for help.
-pub fn usage_problem(
+pub(crate) fn usage_problem(
     error: &clap::Error,
     arguments: impl Iterator<Item = OsString>,
 ) -> Option<Problem> {

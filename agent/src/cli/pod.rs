@@ -106,7 +106,7 @@ async fn keep_volume(context: &Context<'_>, pod: &Pod) -> Result<String, Problem
 ///
 /// # Errors
 /// The settings are wrong, or that snapshot can't be used.
-pub async fn begin(context: &Context<'_>) -> Result<Option<bool>, Problem> {
+pub(crate) async fn begin(context: &Context<'_>) -> Result<Option<bool>, Problem> {
     let settings = context.settings()?;
     let Some(pod) = &settings.pod else { return Ok(None) };
     pod.sidecar.restore_id([&settings.data_dir, &settings.state_dir]).map_err(unwritable)?;
@@ -142,7 +142,7 @@ pub async fn begin(context: &Context<'_>) -> Result<Option<bool>, Problem> {
 }
 
 /// Runs beside the agent of a pod, and returns if that has to start again.
-pub async fn attend(context: &Context<'_>, settings: &Settings) -> Problem {
+pub(crate) async fn attend(context: &Context<'_>, settings: &Settings) -> Problem {
     let Some(pod) = &settings.pod else { return pending().await };
     let mut lacks_login = settings.user.is_some();
     loop {
@@ -170,7 +170,7 @@ fn unwritable(why: std::io::Error) -> Problem {
 }
 
 /// A pod has no unit that would start its agent.
-pub fn adapt_hint(pod: &Pod, problem: &mut Problem) {
+pub(crate) fn adapt_hint(pod: &Pod, problem: &mut Problem) {
     if problem.code == Code::NoAgent {
         let (namespace, name) = (&pod.settings.namespace, &pod.name);
         problem.next = Some(format!("kubectl -n {namespace} logs {name} -c agent"));

@@ -25,7 +25,7 @@ const LOCATIONS: [&str; 3] = [ENV_FILE, "REQUORUM_CLUSTER_YAML", "ETCD_CONFIG_FI
 
 /// The settings files as one agent process found them.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct SettingsAtStart {
+pub(crate) struct SettingsAtStart {
     pid: u32,
     locations: Environment,
     digests: BTreeMap<String, String>,
@@ -36,7 +36,11 @@ impl SettingsAtStart {
     ///
     /// # Errors
     /// A settings file cannot be read, or the record cannot be written.
-    pub fn record(state_dir: &Path, flags: &Flags, values: &SourcedValues) -> io::Result<()> {
+    pub(crate) fn record(
+        state_dir: &Path,
+        flags: &Flags,
+        values: &SourcedValues,
+    ) -> io::Result<()> {
         let named = LOCATIONS
             .iter()
             .filter_map(|name| Some((*name, values.get(*name)?.value.clone().into())));

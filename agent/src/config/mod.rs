@@ -8,7 +8,7 @@
 mod access;
 mod encryption;
 mod etcd_tls;
-pub mod flags;
+pub(crate) mod flags;
 mod identity;
 mod owner;
 mod at_start;
@@ -24,43 +24,48 @@ mod variables;
 mod tools;
 mod spelling;
 mod operating;
-pub mod pod;
+pub(crate) mod pod;
 pub(crate) mod snapshots;
+#[cfg(test)]
+mod env_file_tests;
 
-pub use agent_host::{env_file, pod::static_pod::StaticPod, systemd::unit::EtcdUnit};
-pub(crate) use agent_host::{env_file::OWN_FILE, etcd_file, pod::api_server::ApiServer};
-use agent_host::{etcd::config::flags::DISCOVERY, pod::files::GateFiles};
+pub(crate) use agent_host::{
+    env_file::OWN_FILE,
+    etcd_file,
+    pod::{api_server::ApiServer, static_pod::StaticPod},
+    systemd::unit::EtcdUnit,
+};
+use agent_host::{etcd::flags::DISCOVERY, pod::files::GateFiles};
 use agent_ports::store_url::{Scheme, StoreUrl};
 use agent_runtime::exit::{Code, Problem, SettingError};
-pub use at_start::SettingsAtStart;
+pub(crate) use at_start::SettingsAtStart;
 use choices::{limited, number};
 pub(crate) use identity::boot_id;
 pub use identity::instance_or_default;
-pub use operating::{LISTEN, WebhookSettings};
-pub use owner::EtcdOwner;
-pub(crate) use owner::static_pod;
+pub(crate) use operating::LISTEN;
+pub(crate) use owner::{EtcdOwner, static_pod};
 use protocol::{
     limits::{SLOTS_MAX, Timers},
     url::MemberUrl,
 };
-pub use settings::Settings;
-pub use shown::{SettingDocument, shown};
-pub use snapshots::SnapshotKeySettings;
+pub(crate) use settings::Settings;
+pub(crate) use shown::{SettingDocument, shown};
 use sources::Flaw;
-pub use sources::{
-    ENV_FILE, LOG, SourcedValue, SourcedValues, add_unit_settings, empty_yaml, environment,
-    merge_settings, missing_variables, unit_to_ask,
+#[cfg(test)]
+use sources::environment;
+pub(crate) use sources::{
+    LOG, SourcedValue, SourcedValues, add_unit_settings, empty_yaml, merge_settings,
+    missing_variables, stored_values, unit_of, unit_to_ask,
 };
-pub(crate) use sources::{stored_values, unit_of};
 use std::path::{Path, PathBuf};
-pub use variables::Environment;
+pub(crate) use variables::Environment;
 use variables::{FILE_VARIABLE, required, wrong};
 
 /// Reads the settings for a command with these flags, or for the gate. Errors name the file of `--env-file`.
 ///
 /// # Errors
 /// As [`settings_of`] or [`parse_gate_settings`].
-pub fn settings_for(
+pub(crate) fn settings_for(
     flags: &flags::Flags,
     values: &SourcedValues,
     gate: bool,
@@ -81,7 +86,7 @@ pub fn settings_for(
 ///
 /// # Errors
 /// As [`parse_settings`], and for a line that would be misread.
-pub fn settings_of(values: &SourcedValues) -> Result<Settings, Problem> {
+pub(crate) fn settings_of(values: &SourcedValues) -> Result<Settings, Problem> {
     refuse_flaws(values)?;
     let env = values.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect();
     parse_settings(&env).map_err(|problem| {
@@ -100,7 +105,7 @@ pub fn settings_of(values: &SourcedValues) -> Result<Settings, Problem> {
 }
 
 /// Whether the settings name no member, as on a workstation.
-pub fn is_workstation(values: &SourcedValues) -> bool {
+pub(crate) fn is_workstation(values: &SourcedValues) -> bool {
     !values.contains_key("ETCD_NAME")
 }
 
@@ -108,7 +113,7 @@ pub fn is_workstation(values: &SourcedValues) -> bool {
 ///
 /// # Errors
 /// As [`settings_for`].
-pub fn workstation_settings(
+pub(crate) fn workstation_settings(
     flags: &flags::Flags,
     values: &SourcedValues,
     dir: &Path,
@@ -156,7 +161,7 @@ pub(crate) fn refuse_flaws(values: &SourcedValues) -> Result<(), Problem> {
 ///
 /// # Errors
 /// [`Code::Usage`](agent_runtime::exit::Code::Usage), with a sentence that names the variable.
-pub fn parse_settings(env: &Environment) -> Result<Settings, Problem> {
+pub(crate) fn parse_settings(env: &Environment) -> Result<Settings, Problem> {
     names::refuse_unknown(env)?;
     let settings = read(env, true)?;
     seats::check(env, &settings.seats)?;
@@ -254,7 +259,7 @@ fn initial_cluster(env: &Environment) -> Result<String, Problem> {
 ///
 /// # Errors
 /// Those of the settings that the gate needs: which member this is, and where its data and its records are.
-pub fn parse_gate_settings(env: &Environment) -> Result<Settings, Problem> {
+pub(crate) fn parse_gate_settings(env: &Environment) -> Result<Settings, Problem> {
     parse_settings(env).or_else(|problem| {
         let needed: Environment = env
             .iter()
@@ -268,14 +273,14 @@ pub fn parse_gate_settings(env: &Environment) -> Result<Settings, Problem> {
 }
 
 /// The machine's id, unless it is the default, which a gate in a container finds by itself.
-pub fn named_instance(settings: &Settings) -> Option<&str> {
+pub(crate) fn named_instance(settings: &Settings) -> Option<&str> {
     let is_default = instance_or_default(None).is_ok_and(|default| default == settings.instance);
     (!is_default).then_some(&settings.instance.0)
 }
 
 /// The state directory. It is read apart from the other settings, because a command to a running agent needs
 /// nothing else and must not fail because of them.
-pub fn state_dir(env: &Environment) -> PathBuf {
+pub(crate) fn state_dir(env: &Environment) -> PathBuf {
     env.get("REQUORUM_STATE_DIR").map_or("/var/lib/requorum", String::as_str).into()
 }
 
@@ -583,6 +588,30 @@ mod tests {
         }
         let settings = parse_gate_settings(&env).expect("the gate goes on");
         assert!(settings.s3.region.is_some() && settings.proxy.is_some());
+    }
+
+    #[test]
+    fn each_form_of_a_client_url_gives_its_listen_address_and_tls_name() {
+        for (url, listen, advertise, name) in [
+            ("localhost:2379", "127.0.0.1:2379", "localhost:2379", "localhost"),
+            ("a.LocalHost:1", "127.0.0.1:1", "a.LocalHost:1", "a.LocalHost"),
+            ("[fd00::1]", "[fd00::1]:443", "[fd00::1]:443", "fd00::1"),
+            ("[fd00::1]:2379", "[fd00::1]:2379", "[fd00::1]:2379", "fd00::1"),
+            ("10.0.0.1", "10.0.0.1:443", "10.0.0.1:443", "10.0.0.1"),
+            ("a.example", "0.0.0.0:443", "a.example:443", "a.example"),
+        ] {
+            let mut env = valid();
+            env.remove("ETCD_ADVERTISE_CLIENT_URLS");
+            env.insert("ETCDCTL_CACERT".into(), "/ca".into());
+            env.insert(
+                "REQUORUM_CLIENT_URLS".into(),
+                format!("etcd1=https://{url},etcd0=https://b"),
+            );
+            let settings = parse_settings(&env).expect(url);
+            assert_eq!(settings.listen_client_urls, format!("https://{listen}"));
+            assert_eq!(settings.advertise_client_urls, format!("https://{advertise}"));
+            assert_eq!(settings.certificates.expect("TLS").host, name);
+        }
     }
 
     #[test]

@@ -9,20 +9,20 @@ use agent_runtime::{
 use std::path::Path;
 
 /// The address of `/metrics` and `/healthz`.
-pub const LISTEN: &str = "REQUORUM_LISTEN";
+pub(crate) const LISTEN: &str = "REQUORUM_LISTEN";
 const WEBHOOK_URL: &str = "REQUORUM_WEBHOOK_URL";
 const TEMPLATE: &str = "REQUORUM_WEBHOOK_TEMPLATE";
 const KEEP_OLD: &str = "REQUORUM_KEEP_OLD";
 
 /// The receiver and the body of the webhook.
 #[derive(Clone, PartialEq, Eq)]
-pub struct WebhookSettings {
+pub(crate) struct WebhookSettings {
     /// It is often a secret.
-    pub url: String,
+    pub(crate) url: String,
     /// The body.
-    pub template: BodyTemplate,
+    pub(crate) template: BodyTemplate,
     /// Why the default is used instead of the template's file. A bad template must not block the agent.
-    pub flaw: Option<String>,
+    pub(crate) flaw: Option<String>,
 }
 
 impl std::fmt::Debug for WebhookSettings {

@@ -25,7 +25,7 @@ const RESTART_KUBELET: Choice<bool> =
 
 /// What starts and stops etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EtcdOwner {
+pub(crate) enum EtcdOwner {
     /// The agent, as a child process that keeps running when the agent ends, or through the gate in `REQUORUM_POD_DIR`.
     Exec,
     /// systemd, as this unit.
@@ -36,7 +36,7 @@ pub enum EtcdOwner {
 
 impl EtcdOwner {
     /// The adapter of this kind of service.
-    pub fn kind(&self) -> &dyn ServiceKind {
+    pub(crate) fn kind(&self) -> &dyn ServiceKind {
         match self {
             Self::Exec => &ExecKind,
             Self::Systemd(unit) => unit,

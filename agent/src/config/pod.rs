@@ -18,9 +18,9 @@ const SIGN_OFF: Choice<bool> = Choice("REQUORUM_POD_SIGN_OFF", &[("on", true), (
 
 /// The pod of this agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pod {
+pub(crate) struct Pod {
     /// What starts etcd.
-    pub sidecar: Sidecar,
+    pub(crate) sidecar: Sidecar,
     pub(crate) name: String,
     pub(crate) settings: PodSettings,
     pub(crate) founding: Founding,
@@ -36,7 +36,7 @@ pub(crate) enum Founding {
 }
 
 /// The pod, for code that must work although other settings are wrong or missing, as before `pod prepare` has written them.
-pub fn of(values: &SourcedValues) -> Option<Pod> {
+pub(crate) fn of(values: &SourcedValues) -> Option<Pod> {
     read(&values.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect()).ok()?
 }
 

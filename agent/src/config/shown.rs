@@ -12,19 +12,19 @@ use std::collections::BTreeMap;
 
 /// One setting.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct SettingDocument {
+pub(crate) struct SettingDocument {
     /// Its name as a variable.
-    pub name: String,
+    pub(crate) name: String,
     /// The effective value.
-    pub value: String,
+    pub(crate) value: String,
     /// `flag`, `environment`, the path of a file, or the name of etcd's unit; null: it is the default.
-    pub origin: Option<String>,
+    pub(crate) origin: Option<String>,
     /// The line in that file, or null.
-    pub line: Option<usize>,
+    pub(crate) line: Option<usize>,
 }
 
 /// All settings, sorted by name.
-pub fn shown(settings: &Settings, sourced: &SourcedValues) -> Vec<SettingDocument> {
+pub(crate) fn shown(settings: &Settings, sourced: &SourcedValues) -> Vec<SettingDocument> {
     let mut rows: BTreeMap<String, String> = sourced
         .iter()
         .filter(|(name, _)| super::sources::is_setting(name) || table::find(name).is_some())

@@ -14,12 +14,12 @@ const RECIPIENTS_MAX: usize = 100;
 
 /// The keys that encrypt snapshots, and the file with those that decrypt them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SnapshotKeySettings {
+pub(crate) struct SnapshotKeySettings {
     /// The public keys to encrypt for. Without any, snapshots are not encrypted.
-    pub recipients: Vec<Recipient>,
+    pub(crate) recipients: Vec<Recipient>,
     /// The file with the private keys. It may be set without recipients, to read snapshots that were
     /// encrypted before.
-    pub identity_file: Option<PathBuf>,
+    pub(crate) identity_file: Option<PathBuf>,
 }
 
 /// Applies the configured snapshot intervals to the timers.

@@ -33,7 +33,7 @@ use std::{
 };
 
 /// Where kube-aws writes the variables of etcd and its tools.
-pub const ENV_FILE: &str = "/var/run/coreos/etcdadm-environment";
+const ENV_FILE: &str = "/var/run/coreos/etcdadm-environment";
 /// Where kube-aws writes the variables of etcd alone.
 const ETCD_FILE: &str = "/etc/etcd-environment";
 /// The gate writes this variable too, but its value is a valid list of all members until this one is renamed.
@@ -45,7 +45,7 @@ static PIPES: Mutex<BTreeMap<PathBuf, String>> = Mutex::new(BTreeMap::new());
 const PIPED: &str = "_REQUORUM_PIPED";
 
 /// Which log lines are written.
-pub const LOG: &str = "REQUORUM_LOG";
+pub(crate) const LOG: &str = "REQUORUM_LOG";
 
 /// Variables that determine with which identity AWS is called.
 const IDENTITY: [&str; 12] = [
@@ -65,13 +65,13 @@ const IDENTITY: [&str; 12] = [
 
 /// A setting and its source.
 #[derive(Clone, PartialEq, Eq)]
-pub struct SourcedValue {
+pub(crate) struct SourcedValue {
     /// The value. It may be a password.
-    pub value: String,
+    pub(crate) value: String,
     /// `flag`, `environment`, the path of the file, or the name of etcd's unit.
-    pub origin: String,
+    pub(crate) origin: String,
     /// The line in that file.
-    pub line: Option<usize>,
+    pub(crate) line: Option<usize>,
     /// Why it would be misread, if so.
     pub(super) flaw: Option<Flaw>,
 }
@@ -87,7 +87,7 @@ pub(super) enum Flaw {
 
 impl SourcedValue {
     /// A value that is from no file.
-    pub fn new(value: String, origin: &str) -> Self {
+    pub(crate) fn new(value: String, origin: &str) -> Self {
         Self { value, origin: origin.into(), line: None, flaw: None }
     }
 
@@ -104,11 +104,11 @@ impl fmt::Debug for SourcedValue {
 }
 
 /// Settings by their names, each with its source.
-pub type SourcedValues = BTreeMap<String, SourcedValue>;
+pub(crate) type SourcedValues = BTreeMap<String, SourcedValue>;
 
 impl Flags {
     /// The variables that give a child process the same settings as these flags.
-    pub fn as_environment(&self) -> Vec<(String, String)> {
+    pub(crate) fn as_environment(&self) -> Vec<(String, String)> {
         let file = self.env_file.iter().map(|it| (FILE_VARIABLE.into(), it.display().to_string()));
         self.variables().chain(file).collect()
     }
@@ -122,10 +122,8 @@ impl Flags {
 }
 
 /// The merged settings without their sources.
-///
-/// # Errors
-/// As for [`merge_settings`].
-pub fn environment(
+#[cfg(test)]
+pub(super) fn environment(
     flags: &Flags,
     process: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Environment, Problem> {
@@ -139,7 +137,7 @@ pub fn environment(
 /// # Errors
 /// [`Code::Usage`]: a setting is not UTF-8, a file that the user named does not exist, or a file can't be
 /// read.
-pub fn merge_settings(
+pub(crate) fn merge_settings(
     flags: &Flags,
     process: impl Iterator<Item = (OsString, OsString)>,
     strict: bool,
@@ -209,7 +207,7 @@ pub fn merge_settings(
 
 /// A warning if `cluster.yaml` exists and is empty. After a failed download, for example, restores would be automatic
 /// although the real file disables them.
-pub fn empty_yaml(all: &SourcedValues) -> Option<Problem> {
+pub(crate) fn empty_yaml(all: &SourcedValues) -> Option<Problem> {
     let file = all.get("REQUORUM_CLUSTER_YAML").map_or(cluster_yaml::FILE, |set| &set.value);
     let path = Some(Path::new(file)).filter(|path| path.is_file())?; // a pipe was read already
     cluster_yaml::is_empty(&limits::read_text(path).ok()?).then(|| {
@@ -222,7 +220,7 @@ pub fn empty_yaml(all: &SourcedValues) -> Option<Problem> {
 }
 
 /// etcd's unit, if the settings don't say which member this is: then the unit does.
-pub fn unit_to_ask(all: &SourcedValues) -> Option<EtcdUnit> {
+pub(crate) fn unit_to_ask(all: &SourcedValues) -> Option<EtcdUnit> {
     let needed = ["ETCD_NAME", "ETCD_DATA_DIR", "ETCD_INITIAL_CLUSTER"];
     if needed.iter().all(|name| all.contains_key(*name)) {
         return None;
@@ -249,7 +247,7 @@ pub(crate) fn stored_values() -> Result<SourcedValues, Problem> {
 ///
 /// # Errors
 /// As for [`merge_settings`], if the unit names a configuration file.
-pub fn add_unit_settings(
+pub(crate) fn add_unit_settings(
     all: &mut SourcedValues,
     unit: &str,
     settings: Vec<(String, String)>,
@@ -324,7 +322,7 @@ pub(super) fn is_for_cloud(name: &str) -> bool {
 ///
 /// # Errors
 /// A file can't be read.
-pub fn missing_variables(
+pub(crate) fn missing_variables(
     flags: &Flags,
     process: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Environment, Problem> {

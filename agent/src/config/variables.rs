@@ -5,7 +5,7 @@ use agent_runtime::exit::{Code, Problem, SettingError};
 use std::collections::BTreeMap;
 
 /// Environment variables by their names.
-pub type Environment = BTreeMap<String, String>;
+pub(crate) type Environment = BTreeMap<String, String>;
 
 /// Names a file that is read instead of the default ones.
 pub(super) const FILE_VARIABLE: &str = "REQUORUM_ENV_FILE";

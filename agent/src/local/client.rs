@@ -28,7 +28,7 @@ pub async fn ask<T: DeserializeOwned>(socket: &Path, request: &AgentRequest) -> 
 }
 
 /// The problem that no agent runs.
-pub fn no_agent(socket: &Path) -> Problem {
+pub(crate) fn no_agent(socket: &Path) -> Problem {
     Problem::new(Code::NoAgent, "no agent is running on this machine")
         .because(format!("no process is listening on {}", socket.display()))
         .next("systemctl start requorum.service, or `requorum agent` in the foreground")
@@ -38,7 +38,7 @@ pub fn no_agent(socket: &Path) -> Problem {
 ///
 /// # Errors
 /// [`Code::NoAgent`]: the socket may not be opened.
-pub async fn is_served(socket: &Path) -> Result<bool, Problem> {
+pub(crate) async fn is_served(socket: &Path) -> Result<bool, Problem> {
     match UnixStream::connect(socket).await {
         Ok(_) => Ok(true),
         Err(error)
@@ -54,7 +54,7 @@ pub async fn is_served(socket: &Path) -> Result<bool, Problem> {
 ///
 /// # Errors
 /// As [`ask`], except that no agent runs.
-pub async fn ask_if_there<T: DeserializeOwned>(
+pub(crate) async fn ask_if_there<T: DeserializeOwned>(
     socket: &Path,
     request: &AgentRequest,
 ) -> Result<Option<T>, Problem> {
@@ -100,7 +100,7 @@ async fn exchange(mut stream: UnixStream, request: &SignedRequest) -> io::Result
 ///
 /// # Errors
 /// [`Code::Failed`]: the agent refused the request, or the answer is not valid.
-pub fn parse_answer<T: DeserializeOwned>(answer: &[u8]) -> Result<T, Problem> {
+pub(crate) fn parse_answer<T: DeserializeOwned>(answer: &[u8]) -> Result<T, Problem> {
     serde_json::from_slice(answer).map_err(|error| invalid_answer(answer, &error))
 }
 

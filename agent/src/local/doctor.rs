@@ -5,19 +5,19 @@ use serde::Serialize;
 
 /// `requorum.doctor/1`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct DoctorDocument {
+pub(crate) struct DoctorDocument {
     /// Always `requorum.doctor/1`.
-    pub schema: &'static str,
+    pub(crate) schema: &'static str,
     /// The worst outcome of all findings.
-    pub verdict: CheckOutcome,
+    pub(crate) verdict: CheckOutcome,
     /// The result of each check, in the order of the checks.
-    pub findings: Vec<Finding>,
+    pub(crate) findings: Vec<Finding>,
 }
 
 /// The outcome of a check, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum CheckOutcome {
+pub(crate) enum CheckOutcome {
     /// The check passed.
     Ok,
     /// An agent can work, but something should be changed.
@@ -30,41 +30,41 @@ pub enum CheckOutcome {
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Finding {
+pub(crate) struct Finding {
     /// What was checked.
-    pub what: &'static str,
+    pub(crate) what: &'static str,
     /// The outcome.
-    pub outcome: CheckOutcome,
+    pub(crate) outcome: CheckOutcome,
     /// The result in one sentence.
-    pub says: String,
+    pub(crate) says: String,
     /// The cause, or null.
-    pub because: Option<String>,
+    pub(crate) because: Option<String>,
     /// What to do, or null.
-    pub next: Option<String>,
+    pub(crate) next: Option<String>,
 }
 
 impl Finding {
     /// A finding without a cause and advice.
-    pub fn new(what: &'static str, outcome: CheckOutcome, says: impl Into<String>) -> Self {
+    pub(crate) fn new(what: &'static str, outcome: CheckOutcome, says: impl Into<String>) -> Self {
         Self { what, outcome, says: says.into(), because: None, next: None }
     }
 
     /// A finding from the problem with which an agent would fail.
-    pub fn of(what: &'static str, outcome: CheckOutcome, problem: Problem) -> Self {
+    pub(crate) fn of(what: &'static str, outcome: CheckOutcome, problem: Problem) -> Self {
         let Problem { sentence: says, cause: because, next, .. } = problem;
         Self { what, outcome, says, because, next }
     }
 
     /// Adds what to do.
     #[must_use]
-    pub fn next(self, next: impl Into<String>) -> Self {
+    pub(crate) fn next(self, next: impl Into<String>) -> Self {
         Self { next: Some(next.into()), ..self }
     }
 }
 
 impl DoctorDocument {
     /// Makes the document. Without any finding the verdict is "unknown".
-    pub fn new(findings: Vec<Finding>) -> Self {
+    pub(crate) fn new(findings: Vec<Finding>) -> Self {
         let worst = findings.iter().map(|finding| finding.outcome).max();
         Self {
             schema: "requorum.doctor/1",
@@ -74,7 +74,7 @@ impl DoctorDocument {
     }
 
     /// How many findings have this outcome.
-    pub fn count(&self, outcome: CheckOutcome) -> usize {
+    pub(crate) fn count(&self, outcome: CheckOutcome) -> usize {
         self.findings.iter().filter(|finding| finding.outcome == outcome).count()
     }
 }

@@ -189,7 +189,7 @@ pub struct SourceDocument {
 }
 
 /// Makes the document from the agent's view of the cluster.
-pub fn status(view: &AgentView) -> StatusDocument {
+pub(crate) fn status(view: &AgentView) -> StatusDocument {
     let reasons: Vec<ReasonDocument> = view.reasons.iter().map(ReasonDocument::from).collect();
     let overview = view.overview.clone();
     let status = match &view.status {

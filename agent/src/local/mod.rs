@@ -4,12 +4,12 @@
 pub(crate) mod awaited;
 pub mod check;
 pub mod documents;
-pub mod doctor;
-pub mod setup;
+pub(crate) mod doctor;
+pub(crate) mod setup;
 mod newest_snapshot;
-pub mod preview;
-pub mod server;
-pub mod http;
+pub(crate) mod preview;
+pub(crate) mod server;
+pub(crate) mod http;
 pub mod client;
 
 use agent_ports::limits::TEXT_MAX;
@@ -252,42 +252,46 @@ impl AgentRequest {
 
 /// `requorum.told/1`: the reply to an operator's command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplyDocument {
+pub(crate) struct ReplyDocument {
     /// Always `requorum.told/1`.
     #[serde(default)]
-    pub schema: String,
+    pub(crate) schema: String,
     /// Whether the command was accepted.
-    pub accepted: bool,
+    pub(crate) accepted: bool,
     /// A reason code.
-    pub code: String,
+    pub(crate) code: String,
     /// What happens now, or why the command was refused.
-    pub sentence: String,
+    pub(crate) sentence: String,
     /// The snapshot, after a request to save one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub saved: Option<SavedDocument>,
+    pub(crate) saved: Option<SavedDocument>,
 }
 
 /// `requorum.saved/1`: a snapshot that was saved and verified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedDocument {
+pub(crate) struct SavedDocument {
     /// Always `requorum.saved/1`.
-    pub schema: String,
+    pub(crate) schema: String,
     /// Key of its manifest, below the cluster's prefix.
-    pub key: String,
+    pub(crate) key: String,
     /// Its revision.
-    pub revision: u64,
+    pub(crate) revision: u64,
     /// Its size in bytes.
-    pub size: u64,
+    pub(crate) size: u64,
     /// Its digest, 64 hexadecimal digits.
-    pub sha256: String,
+    pub(crate) sha256: String,
     /// Why it is doubtful: no restore uses it by itself then.
     #[serde(default)]
-    pub doubt: Option<String>,
+    pub(crate) doubt: Option<String>,
 }
 
 impl ReplyDocument {
     /// A reply without a snapshot.
-    pub fn new(accepted: bool, code: impl Into<String>, sentence: impl Into<String>) -> Self {
+    pub(crate) fn new(
+        accepted: bool,
+        code: impl Into<String>,
+        sentence: impl Into<String>,
+    ) -> Self {
         Self {
             schema: "requorum.told/1".into(),
             accepted,

@@ -29,40 +29,40 @@ impl From<RestorePreview> for PreviewAnswer {
 
 /// `requorum.dry-run/1`: what a restore would do now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct DryRunDocument {
+pub(crate) struct DryRunDocument {
     /// Always `requorum.dry-run/1`.
-    pub schema: &'static str,
+    pub(crate) schema: &'static str,
     /// The key of the snapshot's manifest, or the directory of an old member.
-    pub source: String,
+    pub(crate) source: String,
     /// Its revision.
-    pub revision: u64,
+    pub(crate) revision: u64,
     /// Its size in bytes.
-    pub size: u64,
+    pub(crate) size: u64,
     /// Its age in seconds, or null.
-    pub age: Option<u64>,
+    pub(crate) age: Option<u64>,
     /// The minimum number of revisions lost; null if it is unknown.
-    pub revisions_lost: Option<u64>,
+    pub(crate) revisions_lost: Option<u64>,
     /// What would be lost, in one sentence.
-    pub loses: String,
+    pub(crate) loses: String,
     /// What each node would do.
-    pub nodes: Vec<NodeSteps>,
+    pub(crate) nodes: Vec<NodeSteps>,
     /// Milliseconds that this node took to download and check the snapshot; null if it could not.
-    pub measured_ms: Option<u64>,
+    pub(crate) measured_ms: Option<u64>,
     /// About how many seconds clients could not connect; null if nothing was measured.
-    pub estimate: Option<u64>,
+    pub(crate) estimate: Option<u64>,
     /// What would prevent the restore; empty: nothing.
-    pub obstacles: Vec<ReasonDocument>,
+    pub(crate) obstacles: Vec<ReasonDocument>,
     /// What speaks against the restore without preventing it.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// What one node would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct NodeSteps {
+pub(crate) struct NodeSteps {
     /// The name of its member.
-    pub name: String,
+    pub(crate) name: String,
     /// Its steps in order; empty if it is left out.
-    pub steps: Vec<&'static str>,
+    pub(crate) steps: Vec<&'static str>,
     /// Why it is left out, or null.
-    pub left_out: Option<String>,
+    pub(crate) left_out: Option<String>,
 }

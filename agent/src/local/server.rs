@@ -53,7 +53,7 @@ const NO_SUCH_MEMBER: &str = "no member has that name; `requorum status` lists t
 ///
 /// # Errors
 /// The path is too long for a socket (107 bytes), or the directory can't be written.
-pub fn bind(path: &Path) -> io::Result<UnixListener> {
+pub(crate) fn bind(path: &Path) -> io::Result<UnixListener> {
     let fresh = path.with_extension("new");
     match std::fs::remove_file(&fresh) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -5,19 +5,19 @@ use serde::Serialize;
 
 /// `requorum.setup/1`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct SetupDocument {
+pub(crate) struct SetupDocument {
     /// Always `requorum.setup/1`.
-    pub schema: &'static str,
+    pub(crate) schema: &'static str,
     /// etcd's unit.
-    pub unit: String,
+    pub(crate) unit: String,
     /// The name of its member.
-    pub member: String,
+    pub(crate) member: String,
     /// The member's data directory.
-    pub data_dir: String,
+    pub(crate) data_dir: String,
     /// What the host lacked.
-    pub files: Vec<AddedLines>,
+    pub(crate) files: Vec<AddedLines>,
     /// Whether that was written.
-    pub written: bool,
+    pub(crate) written: bool,
     /// What the choice between diverged histories does, and what speaks against it.
     pub(crate) warnings: Vec<String>,
     /// The agent's answer to it, or null.

@@ -11,7 +11,7 @@ use agent_runtime::report::{
 };
 
 /// The whole bill, and the requests of each agent in an hour.
-pub fn cost_text(cost: &CostDocument) -> String {
+pub(crate) fn cost_text(cost: &CostDocument) -> String {
     let row = |member: &MemberCost| {
         let count =
             |at: usize| or_dash(member.per_hour.as_ref().and_then(|it| it.get(&PRICES[at].0)));

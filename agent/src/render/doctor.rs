@@ -3,7 +3,7 @@
 use crate::local::doctor::{CheckOutcome, DoctorDocument, Finding};
 
 /// `doctor` as text. Outcomes other than "ok" are in capitals, because there are no colours.
-pub fn doctor_text(document: &DoctorDocument) -> String {
+pub(crate) fn doctor_text(document: &DoctorDocument) -> String {
     let width = document.findings.iter().map(|finding| finding.what.len()).max().unwrap_or(0);
     let lines = document.findings.iter().map(|finding| line(finding, width));
     lines.collect::<Vec<_>>().join("\n")

@@ -39,10 +39,10 @@ use agent_runtime::{
         snapshots::{PruneDocument, SnapshotListDocument, SnapshotPartsDocument},
     },
 };
-pub use cost::cost_text;
-pub use doctor::doctor_text;
+pub(crate) use cost::cost_text;
+pub(crate) use doctor::doctor_text;
 pub use metrics::metrics_text;
-pub use snapshots::{listing_text, parts_text, pruned_text, rehearsal_text};
+pub(crate) use snapshots::{listing_text, parts_text, pruned_text, rehearsal_text};
 pub use status::{explain_text, status_text};
 use std::{
     fmt::{Display, Write as _},
@@ -54,7 +54,7 @@ pub use terminal::Colours;
 
 /// The format of answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum OutputFormat {
+pub(crate) enum OutputFormat {
     /// Text and tables
     Table,
     /// JSON documents, which docs/reference/cli.md describes
@@ -65,7 +65,7 @@ pub enum OutputFormat {
 const UNREAD: i32 = 128 + 13;
 
 /// Writes a text to stdout as it is. If that fails, the program ends.
-pub fn raw(text: &str) {
+pub(crate) fn raw(text: &str) {
     raw_bytes(text.as_bytes());
 }
 
@@ -91,7 +91,7 @@ fn print_error(text: impl Display) {
 }
 
 /// Prints why a verb failed, to stderr.
-pub fn problem(problem: &Problem, output: OutputFormat) {
+pub(crate) fn problem(problem: &Problem, output: OutputFormat) {
     match output {
         OutputFormat::Table => print_error(problem),
         OutputFormat::Json => print_error(json_text(&problem.document())),
@@ -100,7 +100,7 @@ pub fn problem(problem: &Problem, output: OutputFormat) {
 
 /// Prints a notice to stderr. With `-o json` it prints none, because stderr may only hold the document of a
 /// failure.
-pub fn notice(line: &str, output: OutputFormat) {
+pub(crate) fn notice(line: &str, output: OutputFormat) {
     match output {
         OutputFormat::Table => print_error(format!("requorum: {line}")),
         OutputFormat::Json => {}
@@ -116,7 +116,7 @@ fn show<D: serde::Serialize>(document: &D, text: impl FnOnce(&D) -> String, outp
 }
 
 /// Prints an answer of one sentence.
-pub fn message(sentence: &str, output: OutputFormat) {
+pub(crate) fn message(sentence: &str, output: OutputFormat) {
     match output {
         OutputFormat::Table => print(sentence),
         OutputFormat::Json => {
@@ -141,17 +141,17 @@ pub(crate) fn message_after_warnings(sentence: &str, warnings: &[String], output
 }
 
 /// Prints the agent's reply to a command.
-pub fn reply(reply: &ReplyDocument, output: OutputFormat) {
+pub(crate) fn reply(reply: &ReplyDocument, output: OutputFormat) {
     show(reply, |reply| reply.sentence.clone(), output);
 }
 
 /// Prints a snapshot that was saved and verified.
-pub fn saved(saved: &SavedDocument, output: OutputFormat) {
+pub(crate) fn saved(saved: &SavedDocument, output: OutputFormat) {
     show(saved, saved_text, output);
 }
 
 /// `save` as text.
-pub fn saved_text(saved: &SavedDocument) -> String {
+pub(crate) fn saved_text(saved: &SavedDocument) -> String {
     let SavedDocument { revision, size, key, .. } = saved;
     let sha256 = saved.sha256.get(..12).unwrap_or(&saved.sha256);
     let mut text =
@@ -168,7 +168,7 @@ pub fn saved_text(saved: &SavedDocument) -> String {
 
 /// Prints what the agents' requests cost, after `complete` has added the storage. If this node knows no members, it prints
 /// the status, which says why.
-pub fn bill(
+pub(crate) fn bill(
     document: &StatusDocument,
     complete: impl FnOnce(CostDocument) -> CostDocument,
     output: OutputFormat,
@@ -180,22 +180,22 @@ pub fn bill(
 }
 
 /// Prints the result of `check`.
-pub fn check(check: &CheckDocument, output: OutputFormat) {
+pub(crate) fn check(check: &CheckDocument, output: OutputFormat) {
     show(check, check_text, output);
 }
 
 /// Prints the findings of `doctor`.
-pub fn doctor(document: &DoctorDocument, output: OutputFormat) {
+pub(crate) fn doctor(document: &DoctorDocument, output: OutputFormat) {
     show(document, doctor_text, output);
 }
 
 /// Prints what `setup` adds to this host.
-pub fn setup(document: &SetupDocument, output: OutputFormat) {
+pub(crate) fn setup(document: &SetupDocument, output: OutputFormat) {
     show(document, setup::setup_text, output);
 }
 
 /// Prints the settings, with their sources if `origin` is set.
-pub fn settings(rows: &[SettingDocument], origin: bool, output: OutputFormat) {
+pub(crate) fn settings(rows: &[SettingDocument], origin: bool, output: OutputFormat) {
     match output {
         OutputFormat::Table => print(settings_text(rows, origin)),
         OutputFormat::Json => {
@@ -206,12 +206,12 @@ pub fn settings(rows: &[SettingDocument], origin: bool, output: OutputFormat) {
 }
 
 /// Prints the status.
-pub fn status(status: &StatusDocument, output: OutputFormat) {
+pub(crate) fn status(status: &StatusDocument, output: OutputFormat) {
     show(status, |status| status_text(status, Colours::of_stdout()), output);
 }
 
 /// Makes room for the next round of `--watch`: a terminal is cleared, and elsewhere a line separates them.
-pub fn next_round(is_first: bool, output: OutputFormat) {
+pub(crate) fn next_round(is_first: bool, output: OutputFormat) {
     match output {
         OutputFormat::Table if terminal::is_smart(&io::stdout()) => raw("\x1b[H\x1b[2J"),
         OutputFormat::Table if !is_first => raw("\n"),
@@ -220,25 +220,25 @@ pub fn next_round(is_first: bool, output: OutputFormat) {
 }
 
 /// Shows progress on stderr. `round` counts the calls.
-pub fn progress(progress: &ProgressDocument, round: u64, output: OutputFormat) {
+pub(crate) fn progress(progress: &ProgressDocument, round: u64, output: OutputFormat) {
     if output == OutputFormat::Table {
         terminal::show_progress(&progress.to_string(), round);
     }
 }
 
 /// Prints the history, or the last recovery in it.
-pub fn history(history: &HistoryDocument, is_recovery: bool, output: OutputFormat) {
+pub(crate) fn history(history: &HistoryDocument, is_recovery: bool, output: OutputFormat) {
     show(history, |history| recoveries::history_text(history, is_recovery), output);
 }
 
 /// Prints what a restore would do.
-pub fn dry_run(dry_run: &DryRunDocument, output: OutputFormat) {
+pub(crate) fn dry_run(dry_run: &DryRunDocument, output: OutputFormat) {
     warnings(&dry_run.warnings, output);
     show(dry_run, recoveries::dry_run_text, output);
 }
 
 /// Prints the status for Prometheus.
-pub fn metrics(status: &StatusDocument, output: OutputFormat) {
+pub(crate) fn metrics(status: &StatusDocument, output: OutputFormat) {
     show(status, metrics_text, output);
 }
 
@@ -248,17 +248,17 @@ pub(crate) fn for_agent(answer: &impl serde::Serialize) {
 }
 
 /// Prints why the agent acts or waits.
-pub fn explain(status: &StatusDocument, output: OutputFormat) {
+pub(crate) fn explain(status: &StatusDocument, output: OutputFormat) {
     show(status, |status| explain_text(status, Colours::of_stdout()), output);
 }
 
 /// Prints keys, or how they differ.
-pub fn keys(document: &KeysDocument, output: OutputFormat) {
+pub(crate) fn keys(document: &KeysDocument, output: OutputFormat) {
     show(document, keys::keys_text, output);
 }
 
 /// Prints the value of one key: escaped on a terminal, and otherwise as it is.
-pub fn value(document: &KeysDocument, output: OutputFormat) {
+pub(crate) fn value(document: &KeysDocument, output: OutputFormat) {
     let value = document.keys.first().and_then(|key| key.value_base64.as_ref());
     let value = value.map_or(&[][..], |it| &it.0);
     if output == OutputFormat::Table && !io::stdout().is_terminal() {
@@ -268,19 +268,19 @@ pub fn value(document: &KeysDocument, output: OutputFormat) {
 }
 
 /// Prints the changes of keys.
-pub fn key_log(log: &KeyLogDocument, output: OutputFormat) {
+pub(crate) fn key_log(log: &KeyLogDocument, output: OutputFormat) {
     show(log, keys::log_text, output);
 }
 
 /// Prints what `keys restore` will write. With `-o json` the result has that.
-pub fn key_plan(plan: &RestoredKeysDocument, output: OutputFormat) {
+pub(crate) fn key_plan(plan: &RestoredKeysDocument, output: OutputFormat) {
     if output == OutputFormat::Table {
         print(keys::plan_text(plan));
     }
 }
 
 /// Prints what `keys restore` has written.
-pub fn restored_keys(done: &RestoredKeysDocument, output: OutputFormat) {
+pub(crate) fn restored_keys(done: &RestoredKeysDocument, output: OutputFormat) {
     show(done, keys::restored_text, output);
 }
 
@@ -316,22 +316,22 @@ pub(crate) fn rebuilt(plan: &kube::RebuildDocument, output: OutputFormat) {
 }
 
 /// Prints the list of snapshots.
-pub fn listing(listing: &SnapshotListDocument, output: OutputFormat) {
+pub(crate) fn listing(listing: &SnapshotListDocument, output: OutputFormat) {
     show(listing, listing_text, output);
 }
 
 /// Prints one snapshot and its objects.
-pub fn parts(parts: &SnapshotPartsDocument, output: OutputFormat) {
+pub(crate) fn parts(parts: &SnapshotPartsDocument, output: OutputFormat) {
     show(parts, parts_text, output);
 }
 
 /// Prints which snapshots were kept and deleted.
-pub fn pruned(pruned: &PruneDocument, output: OutputFormat) {
+pub(crate) fn pruned(pruned: &PruneDocument, output: OutputFormat) {
     show(pruned, pruned_text, output);
 }
 
 /// Prints the result of a rehearsal.
-pub fn rehearsal(rehearsal: &RehearsalDocument, output: OutputFormat) {
+pub(crate) fn rehearsal(rehearsal: &RehearsalDocument, output: OutputFormat) {
     show(rehearsal, rehearsal_text, output);
 }
 
@@ -377,7 +377,7 @@ pub fn check_text(check: &CheckDocument) -> String {
 }
 
 /// `config show` as a table.
-pub fn settings_text(rows: &[SettingDocument], origin: bool) -> String {
+pub(crate) fn settings_text(rows: &[SettingDocument], origin: bool) -> String {
     let head = [("NAME", Align::Left), ("VALUE", Align::Left), ("ORIGIN", Align::Left)];
     let row = |row: &SettingDocument| {
         let line = row.line.map(|line| format!(":{line}")).unwrap_or_default();

@@ -12,7 +12,7 @@ use agent_runtime::report::{
 use std::fmt::Write as _;
 
 /// `snapshot ls` as a table. A star marks the snapshot that a restore would use now.
-pub fn listing_text(listing: &SnapshotListDocument) -> String {
+pub(crate) fn listing_text(listing: &SnapshotListDocument) -> String {
     let head = [
         ("ID", Align::Left),
         ("REVISION", Align::Right),
@@ -73,7 +73,7 @@ fn doubt(listed: &ListedSnapshot) -> String {
 }
 
 /// `snapshot inspect` as text.
-pub fn parts_text(parts: &SnapshotPartsDocument) -> String {
+pub(crate) fn parts_text(parts: &SnapshotPartsDocument) -> String {
     let listed = &parts.listed;
     let lines = [
         ("revision", listed.revision.to_string()),
@@ -105,7 +105,7 @@ pub fn parts_text(parts: &SnapshotPartsDocument) -> String {
 }
 
 /// `snapshot prune` as text.
-pub fn pruned_text(pruned: &PruneDocument) -> String {
+pub(crate) fn pruned_text(pruned: &PruneDocument) -> String {
     let head = [("SNAPSHOT", Align::Left), ("", Align::Left)];
     let gone = if pruned.dry_run { "would be deleted" } else { "deleted" };
     let rows = pruned.snapshots.iter().map(|verdict| {
@@ -126,7 +126,7 @@ pub fn pruned_text(pruned: &PruneDocument) -> String {
 }
 
 /// `snapshot rehearse` as text.
-pub fn rehearsal_text(rehearsal: &RehearsalDocument) -> String {
+pub(crate) fn rehearsal_text(rehearsal: &RehearsalDocument) -> String {
     format!(
         "the rehearsal passed: {}, revision {}\n  HashKV     {}\n  live keys  {}",
         rehearsal.key, rehearsal.revision, rehearsal.hash_kv, rehearsal.live_keys

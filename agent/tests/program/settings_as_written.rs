@@ -225,26 +225,3 @@ fn an_empty_cluster_yaml_gets_a_warning() {
         assert_eq!(String::from_utf8_lossy(&out.stderr).contains(&warning), warns, "{out:?}");
     }
 }
-
-#[test]
-fn each_form_of_a_client_url_gives_its_listen_address_and_tls_name() {
-    for (url, listen, advertise, name) in [
-        ("localhost:2379", "127.0.0.1:2379", "localhost:2379", "localhost"),
-        ("a.LocalHost:1", "127.0.0.1:1", "a.LocalHost:1", "a.LocalHost"),
-        ("[fd00::1]", "[fd00::1]:443", "[fd00::1]:443", "fd00::1"),
-        ("[fd00::1]:2379", "[fd00::1]:2379", "[fd00::1]:2379", "fd00::1"),
-        ("10.0.0.1", "10.0.0.1:443", "10.0.0.1:443", "10.0.0.1"),
-        ("a.example", "0.0.0.0:443", "a.example:443", "a.example"),
-    ] {
-        let text = format!(
-            "{PLAIN}ETCDCTL_CACERT=/ca\nREQUORUM_CLIENT_URLS=etcd1=https://{url},etcd2=https://b,etcd3=https://c"
-        );
-        let pairs = text.lines().filter(|line| !line.contains("ADVERTISE"));
-        let pairs = pairs.filter_map(|line| line.split_once('='));
-        let env = pairs.map(|(name, value)| (name.into(), value.into())).collect();
-        let settings = agent::config::parse_settings(&env).expect(url);
-        assert_eq!(settings.listen_client_urls, format!("https://{listen}"));
-        assert_eq!(settings.advertise_client_urls, format!("https://{advertise}"));
-        assert_eq!(settings.certificates.expect("TLS").host, name);
-    }
-}

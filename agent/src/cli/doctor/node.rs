@@ -7,10 +7,10 @@ use super::super::{
 };
 use crate::{
     config::{EtcdOwner, Settings},
+    installer::Sandbox,
     local::doctor::{CheckOutcome, Finding},
 };
 use agent_ports::{
-    installer::Sandbox,
     preflight::DiskFacts,
     service::NotOwned,
     snapshots::{keeps_promotions, supports_quarantine, supports_restore},

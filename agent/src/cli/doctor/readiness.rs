@@ -47,7 +47,10 @@ struct AgentChecks {
 }
 
 /// The checks by which an agent shows that its node is ready for a restore.
-pub fn node_checks(factory: Arc<dyn PortFactory>, settings: &Settings) -> Arc<dyn NodeChecks> {
+pub(crate) fn node_checks(
+    factory: Arc<dyn PortFactory>,
+    settings: &Settings,
+) -> Arc<dyn NodeChecks> {
     Arc::new(AgentChecks { factory, settings: Arc::new(Mutex::new(settings.clone())) })
 }
 

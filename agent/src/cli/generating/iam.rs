@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// Who gets the policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Policy {
+pub(crate) enum Policy {
     /// Agents
     Agent,
     /// Agents, as a second policy if objects are encrypted with a KMS key, also by the bucket's default

@@ -3,7 +3,7 @@
 //! They are made from the definition of the command line and from the files in `deploy/`, so they always
 //! match this program.
 
-pub mod iam;
+pub(crate) mod iam;
 mod units;
 
 use super::{Context, command};
@@ -16,7 +16,7 @@ use std::path::PathBuf;
 
 /// What to write.
 #[derive(Debug, Subcommand)]
-pub enum Generate {
+pub(crate) enum Generate {
     /// Write the manual page to stdout
     Man {
         /// Write a page for each verb into this directory instead

@@ -1,8 +1,8 @@
 //! `keys`: shows the keys of past revisions, and writes them back into the running cluster. None of these verbs needs
 //! an agent.
 
-pub mod past;
-pub mod restore;
+pub(crate) mod past;
+pub(crate) mod restore;
 
 use super::{
     Context,
@@ -26,7 +26,7 @@ use std::{ffi::OsString, os::unix::ffi::OsStrExt as _};
 
 /// Which keys are meant; by default all.
 #[derive(Debug, Args)]
-pub struct SelectionFlags {
+pub(crate) struct SelectionFlags {
     /// Only the keys that begin with this
     #[arg(long)]
     prefix: Option<OsString>,
@@ -51,7 +51,7 @@ impl SelectionFlags {
 /// The flags of `ls` and `diff`.
 #[derive(Debug, Args)]
 #[command(group = past_is_required())]
-pub struct ListFlags {
+pub(crate) struct ListFlags {
     #[command(flatten)]
     selection: SelectionFlags,
     #[command(flatten)]
@@ -63,7 +63,7 @@ pub struct ListFlags {
 
 /// The verbs for keys.
 #[derive(Debug, Subcommand)]
-pub enum KeysVerb {
+pub(crate) enum KeysVerb {
     /// List changes by revision; --revision, --at or --from names the last one
     Log {
         /// Which keys.

@@ -6,7 +6,7 @@ use clap::Args;
 
 /// A point in time, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Time {
+pub(crate) enum Time {
     /// Before now.
     Ago(u64),
     /// Since 1970.
@@ -29,7 +29,7 @@ pub(in crate::cli) fn time(text: &str) -> Result<Time, String> {
 
 /// Which past state is meant.
 #[derive(Debug, Default, Args)]
-pub struct PastFlags {
+pub(crate) struct PastFlags {
     /// The state at this revision
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 63))]
     pub(in crate::cli) revision: Option<u64>,

@@ -19,7 +19,7 @@ use clap::Args;
 
 /// How keys are written back.
 #[derive(Debug, Args)]
-pub struct RestoreKeysFlags {
+pub(crate) struct RestoreKeysFlags {
     /// Also change existing keys; a snapshot is saved first
     #[arg(long, conflicts_with = "namespace")]
     overwrite: bool,

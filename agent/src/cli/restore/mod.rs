@@ -32,46 +32,46 @@ use clap::Args;
 
 /// What to restore.
 #[derive(Debug, Args)]
-pub struct RestoreFlags {
+pub(crate) struct RestoreFlags {
     /// Restore this snapshot instead of the newest: an id such as a1b2, an age such as 2h, latest, a key, ./FILE, or - for
     /// standard input. With --new-cluster: another cluster's s3://BUCKET/PREFIX or az://CONTAINER/PREFIX, or a
     /// snapshot file, local or in such a store
     #[arg(long, value_name = "SNAPSHOT")]
-    pub from: Option<String>,
+    pub(crate) from: Option<String>,
     /// Restore even if etcd has a quorum; writes since the snapshot are lost
     #[arg(long)]
-    pub rollback: bool,
+    pub(crate) rollback: bool,
     /// With --rollback: roll all keys back to exactly this revision
     #[arg(long, value_name = "N", requires = "rollback")]
     #[arg(conflicts_with_all = ["undo", "without", "new_cluster"])]
     #[arg(value_parser = clap::value_parser!(u64).range(1..1 << 63))]
-    pub revision: Option<u64>,
+    pub(crate) revision: Option<u64>,
     /// With --rollback: to the last revision known to be at or before this time, such as 2h or 2026-01-31T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = past::time, requires = "rollback")]
     #[arg(conflicts_with_all = ["undo", "from", "revision", "without", "new_cluster"])]
-    pub at: Option<Time>,
+    pub(crate) at: Option<Time>,
     /// Go back to the state that the last restore set aside; writes since that restore are lost
     #[arg(long, conflicts_with = "from")]
-    pub undo: bool,
+    pub(crate) undo: bool,
     /// Attest that these members' machines are permanently gone, and restore on the remaining nodes
     #[arg(long, value_name = "NAMES", value_delimiter = ',', conflicts_with_all = ["rollback", "undo"])]
-    pub without: Vec<String>,
+    pub(crate) without: Vec<String>,
     /// Do not ask before a restore with --without
     #[arg(long, requires = "without")]
-    pub yes: bool,
+    pub(crate) yes: bool,
     /// Begin a new cluster under this node's prefix, with the members of ETCD_INITIAL_CLUSTER and the data of --from
     #[arg(long, requires = "from", conflicts_with_all = ["rollback", "undo", "without"])]
-    pub new_cluster: bool,
+    pub(crate) new_cluster: bool,
     /// With --new-cluster: which snapshot of the other cluster to use (default: latest)
     #[arg(long, value_name = "SNAPSHOT", requires = "new_cluster")]
     #[arg(conflicts_with_all = ["rollback", "undo", "without"])]
-    pub snapshot: Option<String>,
+    pub(crate) snapshot: Option<String>,
     /// Only show what would happen, what would be lost, and what would prevent it
     #[arg(long)]
-    pub dry_run: bool,
+    pub(crate) dry_run: bool,
     /// Reason to record with the command
     #[arg(long, value_parser = super::reason(), required_unless_present_any = ["dry_run", "new_cluster"])]
-    pub because: Option<String>,
+    pub(crate) because: Option<String>,
     /// After manual work: restore all members from this node's diverged data, and set all other data aside
     #[arg(long, value_name = "NAME")]
     #[arg(conflicts_with_all = ["from", "rollback", "revision", "at", "undo", "without", "new_cluster", "snapshot"])]

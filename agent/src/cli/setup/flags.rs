@@ -2,7 +2,7 @@
 
 /// The flags of `setup`.
 #[derive(Clone, Debug, clap::Args)]
-pub struct SetupFlags {
+pub(crate) struct SetupFlags {
     /// etcd's unit, if there are several or none is found
     #[arg(long, value_name = "NAME")]
     pub(super) unit: Option<String>,

@@ -2,12 +2,10 @@
 
 use crate::{
     config::Settings,
+    installer::PodInstaller,
     render::{self, OutputFormat},
 };
-use agent_ports::{
-    etcd::{Etcd, MemberEndpoint},
-    installer::PodInstaller,
-};
+use agent_ports::etcd::{Etcd, MemberEndpoint};
 use agent_runtime::exit::{Code, Problem};
 use protocol::{observation::probes, pod::APPLIED_WITHIN};
 use std::{sync::Arc, time::Duration};

@@ -24,7 +24,7 @@ use crate::{
 use agent_ports::{service::NotOwned, snapshots::supports_quarantine};
 use agent_runtime::exit::{Code, Problem, SettingError};
 use choice::Choice;
-pub use flags::SetupFlags;
+pub(crate) use flags::SetupFlags;
 use std::{collections::BTreeMap, path::Path};
 
 const UNIT: &str = "ETCDADM_MEMBER_SYSTEMD_UNIT_NAME";
@@ -38,7 +38,7 @@ const ETCD_DIR: &str = "REQUORUM_ETCD_DIR";
 /// [`Code::Usage`]: a flag or a setting is missing or wrong. [`Code::Refused`]: an existing line conflicts, the user
 /// declined, or etcd was rebuilt and no flag says what to keep.
 /// [`Code::Failed`]: systemd does not answer, or a file can't be written.
-pub async fn run(
+pub(crate) async fn run(
     flags: &SetupFlags,
     given: &Flags,
     output: OutputFormat,

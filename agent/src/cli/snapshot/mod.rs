@@ -20,7 +20,7 @@ use std::{num::NonZeroUsize, path::PathBuf};
 
 /// Which snapshots `prune` keeps.
 #[derive(Debug, Args)]
-pub struct PruneOptions {
+pub(crate) struct PruneOptions {
     /// Only show what would be deleted
     #[arg(long)]
     dry_run: bool,
@@ -47,7 +47,7 @@ fn time(text: &str) -> Result<u64, String> {
 
 /// The verbs for snapshots.
 #[derive(Debug, Subcommand)]
-pub enum SnapshotVerb {
+pub(crate) enum SnapshotVerb {
     /// List the snapshots, newest first
     #[command(alias = "list")]
     Ls {

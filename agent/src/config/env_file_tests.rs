@@ -1,7 +1,7 @@
 //! Tests environment files as kube-aws and operators write them. They must be read as systemd reads them
 //! (src/basic/env-file.c).
 
-use agent::config::{self, Environment, flags::Flags};
+use crate::config::{self, Environment, flags::Flags};
 use agent_host::env_file::parse;
 use agent_runtime::exit::Problem;
 use std::{ffi::OsString, io::Write};
