@@ -6,7 +6,6 @@ use alloc::string::String;
 
 /// A cause that shares its [`ReasonCode`](crate::reason::ReasonCode) with others, and needs other advice than they do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Detail {
     /// It is the control plane's bundle that can't be saved, and not a snapshot.
     UnsavedBundle,

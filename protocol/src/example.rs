@@ -6,7 +6,7 @@ use crate::{
     observation::{EntryId, EtcdStatus},
     provenance::PeerCheck,
     version::InstalledVersions,
-    vote::{Health, Vote},
+    vote::{Health, StoreAccess, Vote},
 };
 use alloc::{format, vec::Vec};
 
@@ -53,7 +53,7 @@ pub fn vote(seat_id: SeatId, health: Health) -> Vote {
         conflict: None,
         full: None,
         etcd_error: None,
-        follows_lock: true,
+        stores: Some(StoreAccess::default()),
         learner_applied: None,
         calm: None,
         allows_early: false,

@@ -24,10 +24,6 @@ pub mod detail;
 pub mod coordinator;
 pub mod wire;
 pub mod example;
-mod compat;
-#[cfg(test)]
-#[path = "compat/tests.rs"] // outside the module, because a test must not be deprecated
-mod compat_tests;
 
 pub use backups::{
     adopting, checks, manifest, old_members, pack, past_keys, retention, snapshot_checks,
@@ -38,6 +34,3 @@ pub use node::{
 };
 pub use records::{change, lease, lock, received_votes, registry, repair, vote};
 pub use recovery::{away, fence, fit, plan, source, witness};
-
-#[allow(deprecated)]
-pub use compat::{effect, event, extension};

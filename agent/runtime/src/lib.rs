@@ -5,4 +5,3 @@ pub mod exit;
 pub mod report;
 pub mod driver;
 pub mod commands;
-mod compat;

@@ -12,29 +12,26 @@ use crate::{
     },
     render,
 };
-use agent_ports::{
-    node_checks::NodeChecks, object_store::StoreError, rehearser::Rehearser, service::NotOwned,
-    snapshots::SnapshotError, watchdog::Watchdog,
-};
+use agent_ports::{object_store::StoreError, service::NotOwned, snapshots::SnapshotError};
 use agent_runtime::{
     commands::stores::store_problem,
     driver::{
         Executor, NodeConfig, Ports,
         background::{self, BackgroundSettings},
         messages::AgentMessage,
-        run::Agent,
+        run::{Agent, AgentParts},
         snapshot::keys::SnapshotKeys,
         store_probe::{ProbeError, ProbedStore},
     },
     exit::{Code, Problem},
-    report::{bundle::BundleDocument, cost::RequestCounter},
+    report::bundle::BundleDocument,
 };
 use protocol::{
     cluster::Nonce,
-    coordinator::Policy,
+    coordinator::{CheckPolicy, Policy},
     observation::{Identity, MemberLocation},
 };
-use std::{fs::File, path::PathBuf, sync::Arc, time::Duration};
+use std::{fs::File, path::PathBuf, time::Duration};
 use tokio::{
     net::TcpListener,
     signal::unix::{SignalKind, signal},
@@ -114,20 +111,6 @@ pub(crate) fn unproven(error: &ProbeError) -> Problem {
     }
 }
 
-/// What an agent needs besides its settings and ports.
-pub(crate) struct AgentParts {
-    /// Hears that the agent's loop runs.
-    pub(crate) watchdog: Arc<dyn Watchdog>,
-    /// For the tasks beside that loop.
-    pub(crate) background: BackgroundSettings,
-    /// Counts the requests to the stores.
-    pub(crate) requests: RequestCounter,
-    /// Tests a restore.
-    pub(crate) rehearser: Arc<dyn Rehearser>,
-    /// Repeats those checks of `doctor` that a restore depends on.
-    pub(crate) node_checks: Arc<dyn NodeChecks>,
-}
-
 /// Runs until SIGTERM or SIGINT. etcd keeps running afterwards.
 ///
 /// # Errors
@@ -138,7 +121,8 @@ pub(crate) async fn run(
     ports: Ports,
     bootstrap: bool,
     proven: bool,
-    AgentParts { watchdog, background, requests, rehearser, node_checks }: AgentParts,
+    background: BackgroundSettings,
+    parts: AgentParts,
 ) -> Result<(), Problem> {
     let node_config = node_config_with_keys(settings)?;
     let socket = settings.state_dir.join("agent.sock");
@@ -147,25 +131,16 @@ pub(crate) async fn run(
             .because(error)
     })?;
     let (messages, inbox) = mpsc::channel::<AgentMessage>(16);
-    let policy = policy(settings, bootstrap, proven);
+    let policy = Policy { bootstrap, proven, ..policy(settings, &ports, &node_config) };
     let messages = background::with_probes(
         messages,
         Executor::new(ports.clone(), node_config.clone()),
         &policy,
     );
     let service = ports.service.clone();
-    let marker = ports.machine.read_sign_off().await;
-    let mut agent = Agent::new(policy, identity(settings), ports, node_config)
-        .with_early_replacement(settings.replaces_early)
-        .with_survivor_first(settings.survivor_first)
-        .with_watchdog(watchdog)
-        .with_unit(settings.owner.kind().unit())
-        .with_request_counter(requests)
-        .with_checks(settings.rehearsal_interval, Some(rehearser));
-    if let Some(pod) = &settings.pod {
-        agent = agent.in_pod(pod.settings.clone(), marker);
-    }
-    agent = agent.with_readiness(Some(node_checks));
+    let identity =
+        Identity { signed_off: ports.machine.read_sign_off().await, ..identity(settings) };
+    let agent = Agent::new(policy, identity, ports, node_config, parts);
     let source = StatusSource::of(messages.clone(), agent.executor());
     tokio::spawn(server::serve(listener, source.clone()));
     if let Some(address) = settings.listen.clone() {
@@ -222,7 +197,8 @@ async fn wait_for_signal() {
     }
 }
 
-pub(super) fn policy(settings: &Settings, bootstrap: bool, proven: bool) -> Policy {
+/// The policy of an agent that founds no cluster, and whose stores are tested.
+pub(super) fn policy(settings: &Settings, ports: &Ports, node: &NodeConfig) -> Policy {
     Policy {
         timers: settings.timers,
         mode: settings.mode,
@@ -237,8 +213,18 @@ pub(super) fn policy(settings: &Settings, bootstrap: bool, proven: bool) -> Poli
         cloud: settings.cloud,
         joins: settings.joins,
         seats: settings.seats.clone(),
-        bootstrap,
-        proven,
+        replaces_early: settings.replaces_early,
+        survivor_first: settings.survivor_first,
+        stores: ports.registry.access(),
+        checks: Some(CheckPolicy {
+            interval: settings.rehearsal_interval,
+            keys: node.snapshot_keys.fingerprints(),
+            of_node: true,
+        }),
+        pod: settings.pod.as_ref().map(|pod| pod.settings.clone()),
+        bootstrap: false,
+        proven: true,
+        observes: false,
     }
 }
 
@@ -252,6 +238,7 @@ pub(super) fn identity(settings: &Settings) -> Identity {
         instance: settings.instance.clone(),
         nonce: Nonce(uuid::Uuid::new_v4().to_string()),
         name: settings.name.clone(),
+        signed_off: None,
     }
 }
 

@@ -9,7 +9,7 @@ use crate::{
     render,
 };
 use agent_runtime::{
-    commands::{stores::read_table, witness::WitnessCommand},
+    commands::{stores::read_records, witness::WitnessCommand},
     driver::Executor,
     exit::{Code, Problem},
 };
@@ -40,9 +40,9 @@ pub(super) async fn run(context: &Context<'_>, flags: &AwayFlags) -> Result<(), 
     let command =
         if flags.cancel { WitnessCommand::Cancel(name) } else { WitnessCommand::Away(&me) };
     let (ctrl, ..) = command.plan(&executor, &uid, memory.reached()).await?;
-    let (_, added) = read_table(&executor, &uid).await?;
+    let records = read_records(&executor, &uid).await?;
     let seat = ctrl.seat_named(name).map(|it| it.id);
-    let is_away = seat.is_some_and(|id| added.is_away(id));
+    let is_away = seat.zip(records.ctrl.as_ref()).is_some_and(|(id, ctrl)| ctrl.is_away(id));
     if flags.cancel && !is_away {
         render::message(&format!("{name} is not away, so nothing was changed"), context.output);
         return Ok(());
@@ -115,15 +115,15 @@ async fn prepare(context: &Context<'_>, name: &str) -> Result<(), Problem> {
 async fn wait_until_out(executor: &Executor, uid: &str, name: &str) -> Result<String, Problem> {
     loop {
         sleep(READ_AGAIN).await;
-        let Ok((records, added)) = read_table(executor, uid).await else { continue };
+        let Ok(records) = read_records(executor, uid).await else { continue };
         let Some(ctrl) = &records.ctrl else { continue };
-        let Some(seat) = ctrl.seat_named(name).filter(|it| added.is_away_on_request(it.id)) else {
+        let Some(seat) = ctrl.seat_named(name).filter(|it| ctrl.is_away_on_request(it.id)) else {
             let text = format!(
                 "do not switch {name} off: the request was cancelled, or the other voters have failed"
             );
             return Err(Problem::new(Code::Failed, text).next("requorum status"));
         };
-        if added.is_out(ctrl, seat.id) {
+        if ctrl.is_out(seat.id) {
             let left = match ctrl.members.len() {
                 1 => "Warning: one disk is left, and if it fails, the writes since the last snapshot are lost".into(),
                 voters => format!("{voters} voters are left, and `requorum status` shows which may fail"),

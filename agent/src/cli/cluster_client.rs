@@ -22,10 +22,11 @@ use agent_runtime::{
         Executor,
         background::with_probes,
         messages::{AgentMessage, ask_loop},
-        run::Agent,
+        run::{Agent, AgentParts},
     },
     exit::Problem,
 };
+use protocol::coordinator::Policy;
 use serde::de::DeserializeOwned;
 use std::{path::PathBuf, time::Duration};
 use tokio::sync::{mpsc, oneshot};
@@ -89,17 +90,11 @@ impl ClusterClient {
         render::notice(&line, context.output);
         let (messages, inbox) = mpsc::channel(4);
         let (stop, stopped) = oneshot::channel();
-        let policy = policy(settings, false, true);
-        let messages =
-            with_probes(messages, Executor::new(ports.clone(), node_config(settings)), &policy);
-        let mut observer =
-            Agent::observer(policy, identity(settings), ports, node_config(settings))
-                .with_unit(settings.owner.kind().unit())
-                .with_checks(settings.rehearsal_interval, None)
-                .with_readiness(None);
-        if let Some(pod) = &settings.pod {
-            observer = observer.in_pod(pod.settings.clone(), None);
-        }
+        let node = node_config(settings);
+        let policy = Policy { observes: true, ..policy(settings, &ports, &node) };
+        let messages = with_probes(messages, Executor::new(ports.clone(), node.clone()), &policy);
+        let parts = AgentParts { unit: settings.owner.kind().unit(), ..AgentParts::default() };
+        let observer = Agent::new(policy, identity(settings), ports, node, parts);
         let executor = observer.executor();
         tokio::spawn(observer.run(inbox, stopped));
         tokio::time::sleep(watch).await;

@@ -17,7 +17,7 @@ use agent_runtime::{
 use protocol::{
     boot::StartDecision,
     observation::{MemberData, PersistentState},
-    registry::{AddedFields, Records},
+    registry::Records,
     restart::RestartMeans,
     start::{self, StartFacts, Starter, Table},
 };
@@ -36,7 +36,7 @@ const POD_PATIENCE: Duration = Duration::from_secs(4);
 enum Stores {
     Unread,
     NotFounded,
-    Read(Box<Executor>, Arc<Records>, Arc<AddedFields>),
+    Read(Box<Executor>, Arc<Records>),
 }
 
 /// Why a start is decided.
@@ -164,7 +164,7 @@ async fn decide(
     let (table, executor) = match stores {
         Stores::Unread => (Table::Unread, None),
         Stores::NotFounded => (Table::NotFounded, None),
-        Stores::Read(executor, records, added) => (Table::Read(records, added), Some(&**executor)),
+        Stores::Read(executor, records) => (Table::Read(records), Some(&**executor)),
     };
     let (restart, may_hold) = match occasion {
         Occasion::Question => (None, false),
@@ -267,8 +267,8 @@ async fn read_stores(
         let Some((executor, uid)) = open_cluster(context, settings, state).await? else {
             return Ok(Stores::NotFounded);
         };
-        let (records, added) = stores::read_table(&executor, &uid).await?;
-        Ok::<_, Problem>(Stores::Read(executor.into(), records, added))
+        let records = stores::read_records(&executor, &uid).await?;
+        Ok::<_, Problem>(Stores::Read(executor.into(), records))
     };
     match timeout(TABLE_TIMEOUT, reading).await {
         Ok(Ok(read)) => return read,

@@ -30,7 +30,7 @@ pub(super) async fn record_stop(context: &Context<'_>, settings: &Settings) -> S
         match open_cluster(context, settings, &state).await? {
             Some((executor, uid)) => {
                 let node = StoppedNode { executor, uid, me: identity(settings) };
-                node.note_stop(async || read_records(&node.executor, node.uid.clone()).await).await
+                node.note_stop(async || read_records(&node.executor, &node.uid).await).await
             }
             None => Ok(()),
         }
@@ -58,7 +58,7 @@ pub(super) async fn decide_start(
             return Ok(gate(&settings.instance, data, state, &StoredCluster::NotFounded));
         };
         let node = StoppedNode { executor, uid, me: identity(settings) };
-        let read = async || read_records(&node.executor, node.uid.clone()).await;
+        let read = async || read_records(&node.executor, &node.uid).await;
         node.decide(data, state, read, async || who_answers(context).await).await
     };
     let why = match timeout(START_TIMEOUT, deciding).await {

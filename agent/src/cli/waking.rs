@@ -4,7 +4,7 @@
 use super::Context;
 use crate::render;
 use agent_runtime::{
-    commands::stores::{discover, read_table, write_record},
+    commands::stores::{discover, read_records, write_record},
     driver::Executor,
     exit::Problem,
 };
@@ -18,7 +18,7 @@ pub(super) async fn wake_agents(context: &Context<'_>, executor: &Executor) -> R
     let (timers, clock) = (&context.settings()?.timers, &executor.ports.clock);
     let Ok(Some(uid)) = discover(executor).await else { return Ok(()) };
     let mut seen = None;
-    while let Ok((records, added)) = read_table(executor, &uid).await
+    while let Ok(records) = read_records(executor, &uid).await
         && let Some(ctrl) = records.ctrl.as_ref().filter(|ctrl| ctrl.pace != AgentPace::Fast)
     {
         if seen.is_none() {
@@ -32,9 +32,7 @@ pub(super) async fn wake_agents(context: &Context<'_>, executor: &Executor) -> R
             seen.filter(|(pace, _)| *pace == ctrl.pace).or_else(|| Some((ctrl.pace, clock.now())));
         let stood = seen.map_or(Span(0), |(_, since)| clock.now().since(since));
         if let Some(next) = ctrl.pace.towards_fast(stood, timers)
-            && write_record(executor, &uid, change::pace(ctrl, next), added.kept_layout())
-                .await
-                .is_err()
+            && write_record(executor, &uid, change::pace(ctrl, next)).await.is_err()
         {
             break;
         }

@@ -35,10 +35,11 @@ pub(super) async fn run(context: &Context<'_>, verb: &WitnessVerb) -> Result<(),
                 BTreeSet::from_iter(prefer.iter().map(|it| it.trim()).filter(|it| !it.is_empty()));
             names = Vec::from_iter(unique.into_iter().map(String::from));
             let flag = if *shrink { " with --shrink" } else { "" };
-            let on = if *same_store { WitnessCommand::OnSameStore } else { WitnessCommand::On };
+            let on =
+                WitnessCommand::On { prefer: &names, shrinks: *shrink, same_store: *same_store };
             let confirmed =
                 if *same_store { ", on stores that are confirmed to be the same" } else { "" };
-            (on(&names, *shrink), format!("on{flag}, preferring {}{confirmed}", names.join(", ")))
+            (on, format!("on{flag}, preferring {}{confirmed}", names.join(", ")))
         }
         WitnessVerb::Off => (WitnessCommand::Off, "off".into()),
     };

@@ -2,7 +2,7 @@
 
 use super::factory::RealPortFactory;
 use crate::{
-    cli::{self, Context, PortFactory as _, agent::AgentParts},
+    cli::{self, Context, PortFactory as _},
     config::{self, EtcdOwner, Settings, flags::Flags},
 };
 use agent_aws::webhook::HttpWebhook;
@@ -14,6 +14,7 @@ use agent_host::{
 };
 use agent_ports::{machine::Machine, object_store::StoreError, pruner::Pruner};
 use agent_runtime::{
+    driver::run::AgentParts,
     driver::{
         Ports,
         background::{BackgroundSettings, WebhookTarget},
@@ -36,11 +37,15 @@ pub(super) async fn run(
         let bootstrap = cli::pod::begin(context).await?.unwrap_or(bootstrap);
         let (ports, proven) = proven_ports(settings, factory, create_table).await?;
         let background = background(settings, flags, factory).await?;
-        let rehearser = Arc::new(RehearseCommand::new(flags.as_environment()));
-        let requests = factory.stores.requests.clone();
-        let node_checks = cli::node_checks(Arc::new(factory.clone()), settings);
-        let parts = AgentParts { watchdog, background, requests, rehearser, node_checks };
-        cli::agent::run(settings, &context.values, ports, bootstrap, proven, parts).await
+        let parts = AgentParts {
+            watchdog: Some(watchdog),
+            requests: Some(factory.stores.requests.clone()),
+            unit: settings.owner.kind().unit(),
+            rehearser: Some(Arc::new(RehearseCommand::new(flags.as_environment()))),
+            node_checks: Some(cli::node_checks(Arc::new(factory.clone()), settings)),
+        };
+        cli::agent::run(settings, &context.values, ports, bootstrap, proven, background, parts)
+            .await
     };
     let files = match (&settings.pod, &settings.owner) {
         (Some(pod), _) => pod.sidecar.files(),

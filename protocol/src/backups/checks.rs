@@ -33,7 +33,6 @@ pub struct Check {
 
 /// How thorough a check is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum CheckKind {
     /// Confirm that all objects exist, and that this node can read and decrypt them.
     Look,
@@ -118,7 +117,6 @@ impl Check {
 
 /// What a check has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CheckResult {
     /// Nothing is wrong.
     Passed,
@@ -136,7 +134,6 @@ pub enum CheckResult {
 
 /// What became of a connection to a peer URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PeerPort {
     /// It stayed open, so an etcd runs there. Unlike its API, this needs no login, which needs a quorum.
     Open,
@@ -148,7 +145,6 @@ pub enum PeerPort {
 
 /// Where the cause of a failed check is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Fault {
     /// In the bucket: an object is missing, or has the wrong content.
     Damaged,
@@ -166,7 +162,6 @@ pub enum Fault {
 
 /// What the agent tells the coordinator about checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CheckInput {
     /// The report in the last vote of each seat, and the time in seconds since 1970.
     Reports(BTreeMap<SeatId, CheckReport>, u64),
@@ -325,7 +320,6 @@ impl FailedCheck {
 
 /// A test that passed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct RestoreTest {
     /// When it ended, in seconds since 1970.
     pub at: u64,
@@ -343,7 +337,6 @@ pub struct RestoreTest {
 
 /// The state of the checks of all agents, for operators. Times are seconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CheckSummary {
     /// The last test that passed.
     pub tested: Option<RestoreTest>,

@@ -79,7 +79,6 @@ pub fn doubt(new: &Manifest, around: &SnapshotContext<'_>) -> Option<Doubt> {
 
 /// What the other members showed about a new snapshot, apart from their hashes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PeerFinding {
     /// None was asked.
     #[default]

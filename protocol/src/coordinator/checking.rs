@@ -6,8 +6,7 @@
 
 use crate::{
     checks::{
-        Check, CheckKind, CheckReport, FailedCheck, Fault, NodeKeys, PeerTrust, READY_TIMEOUT,
-        SavedSnapshot,
+        Check, CheckKind, CheckReport, FailedCheck, Fault, PeerTrust, READY_TIMEOUT, SavedSnapshot,
     },
     cluster::{Seat, SeatId},
     coordinator::{
@@ -36,19 +35,6 @@ const INTERVALS_PER_LOOK: u64 = 9;
 const DOUBLINGS: u32 = 6;
 
 impl Coordinator {
-    /// Makes this coordinator check the backups, and test a restore at this interval unless it is zero.
-    #[must_use]
-    pub fn with_checks(self, interval: Span, keys: NodeKeys) -> Self {
-        Self { checks: Some(Box::new(Checks::new(interval, keys))), ..self }
-    }
-
-    /// After [`Self::with_checks`], makes it check its node too, and call the cluster protected only if all nodes do.
-    #[must_use]
-    pub fn with_readiness(mut self) -> Self {
-        self.checks.iter_mut().for_each(|it| it.readiness = Some(Readiness::new()));
-        self
-    }
-
     /// The checks that must be running. The agent ends any other at once.
     pub fn running_checks(&self) -> impl Iterator<Item = &Check> + Clone {
         let running = self.checks.iter().flat_map(|it| it.looking.iter().chain(&it.testing));
@@ -95,7 +81,9 @@ impl Coordinator {
 impl Checks {
     /// These checks need no view, so that their result is there for the first vote, and for a node that is cut off.
     fn advance_readiness(&mut self, core: &Coordinator, now: Moment) {
-        let Some(readiness) = self.readiness.as_mut().filter(|_| !core.observes) else { return };
+        let Some(readiness) = self.readiness.as_mut().filter(|_| !core.policy.observes) else {
+            return;
+        };
         let timers = &core.policy.timers;
         for it in readiness.checks.iter_mut().filter(|it| it.is_due(now, timers)) {
             self.started += 1;
@@ -137,7 +125,7 @@ impl Checks {
             view.ctrl.phase == Phase::Fencing || (view.ctrl.aborts > 0 && !view.quorum_is_proven());
         links.without_agent.retain(|id, at| view.vote(*id).is_none() && (is_kept || !is_old(*at)));
         let is_due = links.found.as_ref().is_none_or(|(began, _)| now.since(*began) >= period);
-        let is_needed = !view.core.observes && view.cluster_state() != ClusterState::Healthy;
+        let is_needed = !view.policy().observes && view.cluster_state() != ClusterState::Healthy;
         if is_due && is_needed && links.running.is_none() {
             let others = view.ctrl.seats.iter().filter(|it| it.id != view.seat_id);
             links.silent = others.clone().map(|it| it.id).collect();
@@ -161,11 +149,11 @@ impl Checks {
         let saved = saved.chain(usable.into_iter().map(|it| (it, SavedSnapshot::of(it))));
         let saved = saved.filter(|(it, _)| snapshot_checks::is_trusted(it, &view.ctrl.adopted));
         let saved = saved.map(|(it, saved)| (saved, it.reason == SnapshotTrigger::Timer));
-        let acts = view.owner().is_some() && !view.core.observes;
+        let acts = view.owner().is_some() && !view.policy().observes;
         if known.votes.seat_read_at(view.seat_id).is_none() {
             return;
         }
-        if !self.has_inherited && !view.core.observes {
+        if !self.has_inherited && !view.policy().observes {
             self.inherit(view.seat_id);
         }
         self.merge(view.now, source::lineage(view.ctrl), &Vec::from_iter(saved));

@@ -13,7 +13,7 @@ use crate::{
     pace::AgentPace,
     plan::Plan,
     reason::{Reason, ReasonCode},
-    registry::{AddedFields, ClusterRecord, Diverged, Owner, Records, SeatRecord},
+    registry::{ClusterRecord, Diverged, Owner, Records, SeatRecord},
     time::Moment,
     turn::Effect,
     vote::Health,
@@ -69,16 +69,12 @@ pub(crate) struct ClusterView<'a> {
 
 impl<'a> ClusterView<'a> {
     pub(crate) fn timers(&self) -> &'a Timers {
-        let is_short = self.attributes().has_witness() && self.policy().confirms_early;
+        let is_short = self.ctrl.has_witness() && self.policy().confirms_early;
         if is_short { &self.core.witness_timers } else { &self.core.policy.timers }
     }
 
     pub(crate) const fn policy(&self) -> &'a Policy {
         &self.core.policy
-    }
-
-    pub(crate) fn attributes(&self) -> &'a AddedFields {
-        &self.core.known.attributes
     }
 
     pub(crate) fn data(&self) -> &'a MemberData {
@@ -272,7 +268,7 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         let (vote, read) = self.core.known.votes.calm(seat_id)?;
-        let age = if self.core.observes {
+        let age = if self.policy().observes {
             let mut ages =
                 self.core.known.exchange.ages.iter().filter(|_| self.ctrl.pace.is_slow());
             ages.find(|(of, _)| *of == seat_id)?.1

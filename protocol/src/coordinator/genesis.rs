@@ -151,7 +151,7 @@ impl Coordinator {
                 let uid = self.fresh("uid");
                 let ctrl = ClusterRecord::new(uid, self.policy.seats.clone());
                 Step::act(
-                    TableEffect::write(change::genesis(ctrl)),
+                    TableEffect::Write(change::genesis(ctrl)),
                     ReasonCode::NotFounded,
                     "writes the first cluster record",
                 )
@@ -227,7 +227,7 @@ impl ClusterView<'_> {
             None => change::record_adopted_member(self.seat_id, self.mine, owner, ran),
         };
         Step::act(
-            TableEffect::write(change),
+            TableEffect::Write(change),
             ReasonCode::NotFounded,
             "records the member that ran here before the agent",
         )
@@ -296,7 +296,7 @@ impl ClusterView<'_> {
             Some((pin, written)) if written.uid == plan.uid && written.inc == plan.inc => {
                 let change = change::commit_first(self.ctrl, written, pin);
                 Step::act(
-                    TableEffect::write(change),
+                    TableEffect::Write(change),
                     ReasonCode::Leading,
                     "commits the first incarnation",
                 )
@@ -353,7 +353,7 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::NotFounded, text);
         }
         let change = change::adopt(self.ctrl, status.cluster_id, members, unattended);
-        Step::act(TableEffect::write(change), ReasonCode::Leading, "adopts the running cluster")
+        Step::act(TableEffect::Write(change), ReasonCode::Leading, "adopts the running cluster")
     }
 
     /// Waits for the agent of a voter that has run and has one of this cluster's seats. Only that agent can

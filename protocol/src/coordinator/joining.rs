@@ -24,7 +24,7 @@ impl<'a> ClusterView<'a> {
     /// The next write of `requorum join`.
     pub(crate) fn decide_join(&self, replaces: Option<&str>, because: String) -> CommandResult {
         let name = &self.core.me.name;
-        if self.core.observes {
+        if self.policy().observes {
             let text = "no agent is running on this node: run `systemctl start requorum` first";
             return Err(Reason::new(ReasonCode::Observing, text));
         }
@@ -105,7 +105,7 @@ impl<'a> ClusterView<'a> {
         let tried = left.into_iter().map(|old| self.succeed(old, self.check_node(Some(old))?));
         let best = tried.min_by_key(Result::is_err);
         if let Some(Ok((change, reason))) = best {
-            return Some(Step::Do(TableEffect::write(change).into(), reason));
+            return Some(Step::Do(TableEffect::Write(change).into(), reason));
         }
         let machines = doubted.into_iter().flat_map(|seat| self.machines_of(seat));
         self.ask_cloud_about(machines).or_else(|| best?.err().map(Step::Wait))

@@ -66,7 +66,7 @@ impl ClusterView<'_> {
         if known.watch.may_take(self.now, self.ctrl, self.timers()) {
             let change = change::acquire(self.ctrl, self.seat_id, owner, self.core.fresh("rvn"));
             return Step::act(
-                TableEffect::write(change),
+                TableEffect::Write(change),
                 ReasonCode::Leading,
                 alloc::format!("takes the lease: {}", self.cause()),
             );
@@ -113,7 +113,7 @@ impl ClusterView<'_> {
         let rvn = self.core.fresh("rvn");
         if self.needs_leader() {
             return Step::act(
-                TableEffect::write(change::renew(self.ctrl, lease, rvn)),
+                TableEffect::Write(change::renew(self.ctrl, lease, rvn)),
                 ReasonCode::Leading,
                 "renews the lease",
             );
@@ -124,7 +124,7 @@ impl ClusterView<'_> {
             (false, false) => "no work is left for a leader",
         };
         Step::act(
-            TableEffect::write(change::release(self.ctrl, lease, rvn)),
+            TableEffect::Write(change::release(self.ctrl, lease, rvn)),
             ReasonCode::AllWell,
             alloc::format!("releases the lease: {why}"),
         )
@@ -270,7 +270,7 @@ impl ClusterView<'_> {
 
     pub(crate) fn go(&self, to: Phase, code: ReasonCode, why: &str) -> Option<Step> {
         Step::act(
-            TableEffect::write(change::advance(self.ctrl, to)),
+            TableEffect::Write(change::advance(self.ctrl, to)),
             code,
             alloc::format!("enters phase {}: {why}", to.name()),
         )
@@ -310,12 +310,12 @@ impl ClusterView<'_> {
     /// The write that begins an attempt.
     pub(crate) fn begin_attempt(&self, code: ReasonCode, cause: &str) -> Option<Step> {
         let text = alloc::format!("begins restore attempt {}: {cause}", self.ctrl.attempt + 1);
-        let (half, about_half) = self.name_half().unzip();
-        Step::act(
-            TableEffect::write_with(change::start_fencing(self.ctrl), half),
-            code,
-            text + &about_half.unwrap_or_default(),
-        )
+        let start = change::start_fencing(self.ctrl);
+        let Some((witness, about_half)) = self.name_half() else {
+            return Step::act(TableEffect::Write(start), code, text);
+        };
+        let start = start.with_ctrl(|after| after.witness = Some(witness.into()));
+        Step::act(TableEffect::Write(start), code, text + &about_half)
     }
 
     /// The operator's reason for pausing automation, if it is paused.
@@ -403,7 +403,7 @@ impl ClusterView<'_> {
 
     fn leave_aborted(&self) -> Option<Step> {
         Step::act(
-            TableEffect::write(change::resume(self.ctrl)),
+            TableEffect::Write(change::resume(self.ctrl)),
             ReasonCode::Recoverable,
             "the attempt was aborted; members start again with their data",
         )
@@ -446,7 +446,7 @@ impl ClusterView<'_> {
         }
         if failing.is_empty() {
             if let Some(seats) =
-                self.about_seats(|id| self.attributes().is_away(id).then_some("it is away"))
+                self.about_seats(|id| self.ctrl.is_away(id).then_some("it is away"))
             {
                 return Step::wait(
                     ReasonCode::Degraded,

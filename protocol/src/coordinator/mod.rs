@@ -37,18 +37,14 @@ mod pod;
 mod rules;
 mod turns;
 
-#[allow(deprecated)]
-pub use crate::compat::coordinator::{Output, RequestedEffect, Turn};
-pub use crate::turn::CommandReply;
 pub use advice::{
     Advice, AgentReports, BackupState, OperatorAction, Precondition, PreconditionKind, Promise,
     Protection,
 };
 pub use alarms::RaisedAlarm;
-pub use known::own_volume::PodSettings;
 pub use member::takeover::THE_CLOUD;
 pub use outlook::{ClusterState, MemberState, NextStep, Outlook};
-pub use policy::{CloudTrust, Mode, Policy, Threshold};
+pub use policy::{CheckPolicy, CloudTrust, Mode, PodSettings, Policy, Threshold};
 pub use restore::preview::RestorePreview;
 pub use state::Coordinator;
 pub use status::{ClusterStatus, MemberStatus};

@@ -10,7 +10,7 @@
 
 use crate::{
     coordinator::{
-        known::{machine::FenceProgress, stores::Discovery},
+        known::{losses::Losses, machine::FenceProgress, stores::Discovery},
         state::Coordinator,
     },
     lease::LeaseWatch,
@@ -132,7 +132,7 @@ impl Coordinator {
 
     /// Takes an outcome within a turn, and decides.
     pub fn answer_in_turn(&mut self, lane: Lane, outcome: Outcome) -> Turn {
-        self.turn_at_once(NOW, Event::Done { lane, asked: NOW, outcome })
+        self.turn(NOW, Event::Done { lane, asked: NOW, outcome })
     }
 
     /// Takes an outcome between two turns. It decides nothing, because the agent must read the table
@@ -179,6 +179,7 @@ impl Coordinator {
         (self.policy.timers, self.witness_timers) = (PATIENT, PATIENT);
         self.counter = 0;
         self.lanes.forget_failures();
+        self.losses = Losses::default();
         if let Some(ending) = self.volume.as_mut().and_then(|it| it.ending.as_mut()) {
             ending.failures = 0;
         }

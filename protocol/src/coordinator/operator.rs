@@ -22,8 +22,7 @@ use crate::{
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::{
-        Attestation, Change, ClusterRecord, Confirmation, Field, FieldChange, Phase,
-        RestoreRequest, Row,
+        Attestation, Change, ClusterRecord, Confirmation, Phase, RestoreRequest, Row,
         adoption::{self, Adoption},
     },
     source,
@@ -110,18 +109,15 @@ impl Coordinator {
         }
         let (change, reason) = match view.decide_command(pending.command.clone()) {
             Ok(decided) => decided,
-            Err(refusal) if self.commands.refuses_at_once => {
-                return Some(CommandReply::Refused(refusal));
-            }
             Err(refusal) => return self.refuse_if_current(pending, refusal),
         };
         if matches!(pending.command, Command::DryRun(_)) {
             return Some(CommandReply::Accepted(reason));
         }
-        let shown = view.confirmation(&pending.command, &change);
+        let change = view.with_confirmation(&pending.command, change);
         if self.begin(
             now,
-            TableEffect::write_with(change.clone(), shown).into(),
+            TableEffect::Write(change.clone()).into(),
             Some((COMMAND, &reason)),
             turn,
         ) {
@@ -213,7 +209,13 @@ impl ClusterView<'_> {
     }
 
     /// Records the loss or the diverged data shown in a command's reply, because the command approves only that.
-    fn confirmation(&self, command: &Command, change: &Change) -> Option<FieldChange> {
+    fn with_confirmation(&self, command: &Command, change: Change) -> Change {
+        let Some(shown) = self.confirmation(command, &change) else { return change };
+        let has_content = shown.proposal.is_some() || !shown.diverged.is_empty();
+        change.with_ctrl(|after| after.confirmed = has_content.then(|| shown.into()))
+    }
+
+    fn confirmation(&self, command: &Command, change: &Change) -> Option<Confirmation> {
         let after = (change.record.row() == Row::Ctrl).then(|| change_target(change.clone()))?;
         let ids = |only: Option<SeatId>| {
             let seats = self.ctrl.seats.iter().filter(|seat| only.is_none_or(|id| id == seat.id));
@@ -237,8 +239,7 @@ impl ClusterView<'_> {
         } else {
             return None;
         }
-        let has_content = shown.proposal.is_some() || !shown.diverged.is_empty();
-        Some(Field::Confirmed(has_content.then_some(shown)).change())
+        Some(shown)
     }
 
     /// `replace`, which also lets a replacement go on that waits because the node's data has diverged.

@@ -92,6 +92,6 @@ impl ClusterView<'_> {
             ran.inc
         );
         let change = change::restate_ran(self.seat_id, self.mine, ran.clone());
-        Step::act(TableEffect::write(change), code, text)
+        Step::act(TableEffect::Write(change), code, text)
     }
 }

@@ -255,7 +255,7 @@ impl ClusterView<'_> {
     }
 
     fn member_state(&self, seat_id: SeatId) -> MemberState {
-        let is_out = self.attributes().is_away_on_request(seat_id) && !self.ctrl.is_member(seat_id);
+        let is_out = self.ctrl.is_away_on_request(seat_id) && !self.ctrl.is_member(seat_id);
         if is_out && !self.is_vacant(seat_id) {
             MemberState::Stopped
         } else {
@@ -270,7 +270,7 @@ impl ClusterView<'_> {
             let (unchanged, timers) = (self.core.known.votes.unchanged_for(seat_id), self.timers());
             // Agents may restart together, and each watches its seat for two vote periods before it votes.
             let limit =
-                if self.core.observes { timers.vote + timers.vote.half() } else { timers.lin };
+                if self.policy().observes { timers.vote + timers.vote.half() } else { timers.lin };
             // An agent does not vote without the lock table, and tries it again only after its backoff.
             let retry = timers.poll.times(1 << BACKOFF_DOUBLINGS) + limit;
             let may_lack_table =

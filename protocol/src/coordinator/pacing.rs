@@ -136,11 +136,7 @@ impl Coordinator {
             Some(why) => alloc::format!("wakes the other agents: {why}"),
             None => "records that all running agents are at the fast pace".into(),
         };
-        Step::act(
-            TableEffect::write_with(change::pace(ctrl, next), known.attributes.kept_layout()),
-            ReasonCode::Pace,
-            text,
-        )
+        Step::act(TableEffect::Write(change::pace(ctrl, next)), ReasonCode::Pace, text)
     }
 }
 
@@ -190,7 +186,7 @@ impl ClusterView<'_> {
         let poll = poll.min(self.timers().longest_slow_poll()).max(self.timers().poll);
         let change = change::pace(self.ctrl, AgentPace::Slow(poll));
         Step::act(
-            TableEffect::write_with(change, self.attributes().kept_layout()),
+            TableEffect::Write(change),
             ReasonCode::Pace,
             "the cluster is healthy, so the agents switch to the slow pace",
         )
@@ -215,7 +211,7 @@ impl ClusterView<'_> {
         let ctrl = self.ctrl;
         // The loss of a restore is measured by the revisions in the votes.
         let is_allowed =
-            self.policy().slows && self.policy().max_loss.is_none() && !self.core.observes;
+            self.policy().slows && self.policy().max_loss.is_none() && !self.policy().observes;
         let is_busy = || {
             ctrl.phase != Phase::Idle
                 || matches!(ctrl.pace, AgentPace::Waking(_))
@@ -275,7 +271,7 @@ impl ClusterView<'_> {
     /// worth five reads a second.
     fn hurries(&self) -> bool {
         let timers = self.timers();
-        if self.core.observes || self.ctrl.parked.is_some() || self.ctrl.paused.is_some() {
+        if self.policy().observes || self.ctrl.parked.is_some() || self.ctrl.paused.is_some() {
             return false;
         }
         match self.ctrl.phase {

@@ -1,7 +1,10 @@
 //! The settings of an agent that decisions depend on.
 
-use crate::{cluster::Seat, limits::Timers, restart::RestartMeans};
-use alloc::vec::Vec;
+use crate::{
+    checks::NodeKeys, cluster::Seat, limits::Timers, restart::RestartMeans, time::Span,
+    vote::StoreAccess,
+};
+use alloc::{string::String, vec::Vec};
 
 /// The settings of the agent that decisions depend on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -36,11 +39,47 @@ pub struct Policy {
     pub bootstrap: bool,
     /// The agent checked before its start that both stores honour conditional writes.
     pub proven: bool,
+    /// The agent may have its lost member replaced before `timers.replace` has elapsed. Off if an operator has
+    /// configured that timer.
+    pub replaces_early: bool,
+    /// The agent agrees to `docs/protocol/survivor-first.md` (`REQUORUM_RESTORE`).
+    pub survivor_first: bool,
+    /// How the agent reaches the stores.
+    pub stores: StoreAccess,
+    /// What the agent checks. Only simulations check nothing.
+    pub checks: Option<CheckPolicy>,
+    /// Set if the agent runs in the pod of a StatefulSet.
+    pub pod: Option<PodSettings>,
+    /// This is a command on a machine without an agent. It has no member, and only reports and records operators'
+    /// commands.
+    pub observes: bool,
+}
+
+/// The settings of the checks (`docs/protocol/checks.md`).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct CheckPolicy {
+    /// How often a restore is tested; zero: never.
+    pub interval: Span,
+    /// The keys with which this node encrypts and decrypts snapshots.
+    pub keys: NodeKeys,
+    /// The agent checks its node too, and calls the cluster protected only if all nodes are ready.
+    pub of_node: bool,
+}
+
+/// The settings of an agent whose machine is the volume of its pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct PodSettings {
+    /// An id of the Kubernetes cluster.
+    pub cluster: String,
+    /// The pod's namespace, for the commands that `status` suggests.
+    pub namespace: String,
+    /// Whether the agent signs off when its pod ends.
+    pub signs_off: bool,
 }
 
 impl Policy {
     /// Default values for tests and simulations: fully automatic, without a cloud, and with stores that were tested.
-    pub const fn new(timers: Timers, seats: Vec<Seat>, bootstrap: bool) -> Self {
+    pub fn new(timers: Timers, seats: Vec<Seat>, bootstrap: bool) -> Self {
         Self {
             timers,
             mode: Mode::Automatic,
@@ -57,6 +96,12 @@ impl Policy {
             seats,
             bootstrap,
             proven: true,
+            replaces_early: true,
+            survivor_first: false,
+            stores: StoreAccess::default(),
+            checks: None,
+            pod: None,
+            observes: false,
         }
     }
 }

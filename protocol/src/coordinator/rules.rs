@@ -162,7 +162,7 @@ impl Coordinator {
     pub(super) fn steps(&self, now: Moment) -> Steps {
         let mut steps = Steps::default();
         let view = self.view(now);
-        if self.observes {
+        if self.policy.observes {
             steps.add("find-cluster", self.look_for_cluster());
             match view {
                 Ok(view) => steps.apply(OBSERVER, &view),

@@ -286,7 +286,7 @@ impl ClusterView<'_> {
         } else {
             "claims the next save".into()
         };
-        Step::act(TableEffect::write(change::save_turn(before, next)), ReasonCode::Saving, text)
+        Step::act(TableEffect::Write(change::save_turn(before, next)), ReasonCode::Saving, text)
     }
 
     /// The time between two regular saves, which is longer if a save takes long.

@@ -24,15 +24,8 @@ pub struct Coordinator {
     pub(crate) lanes: Lanes,
     /// `None` if this agent does not check the backups.
     pub(crate) checks: Option<Box<Checks>>,
-    /// `None` if the time of a replacement depends on `timers.replace` alone.
-    pub(crate) losses: Option<Losses>,
+    pub(crate) losses: Losses,
     /// `None` unless this agent runs in the pod of a StatefulSet.
     pub(crate) volume: Option<Box<OwnVolume>>,
-    /// `REQUORUM_RESTORE=survivor-first`.
-    pub(crate) survivor_first: bool,
-    /// `REQUORUM_LOCK_NOT_ATOMIC=allow`.
-    pub(crate) allows_not_atomic: bool,
     pub(crate) counter: u64,
-    /// This coordinator has no etcd member. It only reports the status and records operators' commands.
-    pub(crate) observes: bool,
 }

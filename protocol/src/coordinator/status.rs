@@ -149,10 +149,9 @@ impl Coordinator {
     pub fn has_set_history_aside(&self, now: Moment) -> bool {
         self.last_view(now).is_ok_and(|view| {
             let ended = view.ctrl.predecessor().map_or(0..0, |it| it.inc..view.ctrl.inc);
-            view.attributes()
-                .diverged
-                .values()
-                .any(|it| ended.contains(&it.inc) && it.saved.is_some())
+            view.records
+                .ever_diverged()
+                .any(|(_, it)| ended.contains(&it.inc) && it.saved.is_some())
         })
     }
 

@@ -1,8 +1,11 @@
 //! One turn of the coordinator: takes an event, collects the steps of the rules, and begins their effects.
 
 use super::known::{
+    checks::Checks,
     commands::PendingCommands,
     lanes::{BACKOFF_DOUBLINGS, LEARNER_DOUBLINGS, Lanes},
+    losses::Losses,
+    own_volume::OwnVolume,
     volatile_state::VolatileState,
 };
 use super::pacing::{EarlyExchange, Periods};
@@ -31,57 +34,26 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 impl Coordinator {
     /// An agent that has read nothing yet.
     pub fn new(policy: Policy, me: Identity) -> Self {
-        let (known, commands, lanes) =
-            (VolatileState::default(), PendingCommands::default(), Lanes::default());
-        let witness_timers = policy.timers.for_witness();
+        let mut known = VolatileState::default();
+        known.local.has_file = policy.survivor_first;
+        let volume = |settings| OwnVolume { settings, marker: me.signed_off.clone(), ending: None };
         Self {
-            policy,
-            witness_timers,
-            me,
+            witness_timers: policy.timers.for_witness(),
             known,
-            commands,
-            lanes,
-            checks: None,
-            losses: None,
-            volume: None,
-            survivor_first: false,
-            allows_not_atomic: false,
+            commands: PendingCommands::default(),
+            lanes: Lanes::default(),
+            checks: policy.checks.as_ref().map(|it| Box::new(Checks::new(it))),
+            losses: Losses::default(),
+            volume: policy.pod.clone().map(volume).map(Box::new),
             counter: 0,
-            observes: false,
+            policy,
+            me,
         }
-    }
-
-    /// A coordinator without a seat, for a command on a machine without an agent. It reports, and records
-    /// operators' commands.
-    pub fn observer(policy: Policy, me: Identity) -> Self {
-        Self { observes: true, ..Self::new(policy, me) }
-    }
-
-    /// Sets whether this agent agrees to `docs/protocol/survivor-first.md`.
-    #[must_use]
-    pub fn with_survivor_first(mut self, is_on: bool) -> Self {
-        (self.survivor_first, self.known.local.has_file) = (is_on, is_on);
-        self
-    }
-
-    /// Sets whether this agent would use a bucket as the lock table although it is not atomic.
-    #[must_use]
-    pub const fn allowing_not_atomic(mut self, allows: bool) -> Self {
-        self.allows_not_atomic = allows;
-        self
     }
 
     /// The id of this coordinator's cluster, once it is known.
     pub fn uid(&self) -> Option<&str> {
         self.known.cluster.uid.as_deref()
-    }
-
-    /// Like [`Self::turn`], but a command is refused in the same turn, without another read of the lock table.
-    pub(crate) fn turn_at_once(&mut self, now: Moment, event: Event) -> Turn {
-        self.commands.refuses_at_once = true;
-        let turn = self.turn(now, event);
-        self.commands.refuses_at_once = false;
-        turn
     }
 
     /// Takes one event at `now` and returns what to do.
@@ -171,7 +143,7 @@ impl Coordinator {
             self.lanes.succeeded(lane);
             let applied = outcome == Outcome::Written(WriteOutcome::Applied);
             if applied
-                && matches!(&effect, Effect::Table(TableEffect::Write { change, .. }) if change.name == ACQUIRE)
+                && matches!(&effect, Effect::Table(TableEffect::Write(change)) if change.name == ACQUIRE)
             {
                 self.lanes.forget_repeated_failures();
             }

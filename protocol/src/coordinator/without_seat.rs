@@ -155,7 +155,7 @@ impl<'a> ClusterView<'a> {
         }
         let change = self.add_seat(ctrl.clone(), configured, peer_url)?;
         let text = format!("adds a seat for {}, which is etcd's member {id}", configured.name);
-        Step::act(TableEffect::write(change), ReasonCode::NoSeat, text)
+        Step::act(TableEffect::Write(change), ReasonCode::NoSeat, text)
     }
 
     /// The next write that adds this node's seat to `after`; `None` if no number is free.

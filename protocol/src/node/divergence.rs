@@ -10,10 +10,7 @@ use crate::{
     mutant::{self, Mutant},
     observation::{EtcdStatus, MemberData, MemberHost},
     provenance::{LogSamples, Origin, Provenance},
-    registry::{
-        AddedFields, Cause, Change, ClusterRecord, DivergedData, FieldChange, RecordedOrigin,
-        Records,
-    },
+    registry::{Cause, Change, ClusterRecord, DivergedData, RecordedOrigin, Records},
     snapshot_checks,
 };
 use alloc::{format, string::String, vec::Vec};
@@ -88,15 +85,14 @@ impl DirectoryEnd {
 pub struct SeatHistory<'a> {
     pub(crate) ctrl: &'a ClusterRecord,
     pub(crate) records: &'a Records,
-    pub(crate) added: &'a AddedFields,
     pub(crate) seat_id: SeatId,
 }
 
 impl<'a> SeatHistory<'a> {
     /// `None` if the cluster has no seat with this name.
-    pub fn new(records: &'a Records, added: &'a AddedFields, name: &str) -> Option<Self> {
+    pub fn new(records: &'a Records, name: &str) -> Option<Self> {
         let ctrl = records.ctrl.as_ref()?;
-        Some(Self { ctrl, records, added, seat_id: ctrl.seat_named(name)?.id })
+        Some(Self { ctrl, records, seat_id: ctrl.seat_named(name)?.id })
     }
 
     /// Describes the data on machine `me`, if it has diverged and no committed restore may set it aside.
@@ -114,7 +110,7 @@ impl<'a> SeatHistory<'a> {
         if self.ctrl.inc == 0 || is_swapped_in || data.log.owner() != Some(found.owner()) {
             return None;
         }
-        let stored = self.added.diverged.get(&self.seat_id);
+        let stored = self.records.seat(self.seat_id).diverged.as_deref();
         let same = stored.filter(|it| it.instance == *me && it.inc >= ran.inc && it.is_of(found));
         let current = same.filter(|it| it.inc == self.ctrl.inc);
         // Keep the recorded cause, because its evidence disappears as the log grows. The exception is `Forced`, whose
@@ -148,7 +144,7 @@ impl<'a> SeatHistory<'a> {
             missing: found.missing_dir.clone(),
         };
         let unchanged = same.filter(|it| it.data == data);
-        if unchanged.is_some_and(|it| it.inc < self.ctrl.inc && self.added.is_confirmed(it)) {
+        if unchanged.is_some_and(|it| it.inc < self.ctrl.inc && self.ctrl.is_confirmed(it)) {
             return None;
         }
         let saved = current.and(unchanged).and_then(|it| it.saved.clone());
@@ -163,7 +159,7 @@ impl<'a> SeatHistory<'a> {
         status: Option<&EtcdStatus>,
     ) -> Option<Diverged> {
         let ran = self.records.seat(self.seat_id).ran.as_ref()?;
-        let current = self.added.diverged(self.records, self.seat_id);
+        let current = self.records.diverged(self.seat_id);
         let current = current.filter(|it| it.data.directory.as_ref() == Some(directory));
         let known = current.map(|it| (it.data.cluster_id, it.data.member_id, it.data.revision));
         let (cluster_id, member_id, revision) = status
@@ -189,7 +185,8 @@ impl<'a> SeatHistory<'a> {
 
     /// The record of `data`, with the id of `current` if that describes the same history.
     fn described(&self, me: &Instance, current: Option<&Diverged>, data: DivergedData) -> Diverged {
-        let version = self.added.diverged.get(&self.seat_id).map_or(0, |it| it.version);
+        let version =
+            self.records.seat(self.seat_id).diverged.as_deref().map_or(0, |it| it.version);
         // A confirmation raises the version of the cluster record, so it can't match an id created later.
         let new_id = || format!("{}-{}-{version}", self.seat_id, self.ctrl.version);
         let id = current.map_or_else(new_id, |it| it.id.clone());
@@ -199,7 +196,7 @@ impl<'a> SeatHistory<'a> {
     /// The origin on record for the member that ran on this seat last.
     pub(crate) fn origin(&self) -> Option<&'a RecordedOrigin> {
         let ran = self.records.seat(self.seat_id).ran.as_ref()?;
-        let origin = self.added.origins.get(&self.seat_id)?;
+        let origin = self.records.seat(self.seat_id).origin.as_ref()?;
         (origin.inc == ran.inc && origin.member_id == ran.member_id).then_some(origin)
     }
 
@@ -240,7 +237,7 @@ impl<'a> SeatHistory<'a> {
                 ran_here && (ran.inc + 1..ctrl.inc).contains(&noted.inc) && data.is_on(&ran.fs);
             // Another machine may have run its own member on this volume, or the lock table was put back.
             let origins = || {
-                let all = self.added.origins.values();
+                let all = self.records.origins();
                 all.filter(|it| (it.inc, it.cluster_id) == (noted.inc, found.cluster_id))
             };
             let is_recorded = (found.was_started && origins().all(|it| it.digest.is_none()))
@@ -263,7 +260,7 @@ impl<'a> SeatHistory<'a> {
     /// Whether the data has writes from a different history than its ids suggest. Works without a record of this node's
     /// member.
     pub(crate) fn has_own_writes(&self, me: &Instance, found: &Provenance) -> bool {
-        let recorded = self.added.origins.values().filter(|it| it.cluster_id == found.cluster_id);
+        let recorded = self.records.origins().filter(|it| it.cluster_id == found.cluster_id);
         let recorded = Vec::from_iter(recorded.filter_map(|it| it.digest));
         let is_other_log = match found.origin {
             Origin::Pending => !recorded.is_empty(),
@@ -273,12 +270,11 @@ impl<'a> SeatHistory<'a> {
         let is_alone = found.last_forced() > 0 && found.members == [found.member_id];
         // A member's id depends only on its URL and the token.
         let is_other_cluster = self
-            .added
-            .origins
-            .values()
+            .records
+            .origins()
             .any(|it| it.member_id == found.member_id && it.cluster_id != found.cluster_id);
         let was_recorded =
-            self.added.diverged.values().any(|it| it.instance == *me && it.is_of(found));
+            self.records.ever_diverged().any(|(_, it)| it.instance == *me && it.is_of(found));
         found.revision > 1
             && (was_recorded
                 || is_other_cluster
@@ -299,9 +295,8 @@ impl<'a> SeatHistory<'a> {
         if found.serves_at.is_some_and(|applied| applied < reached) {
             return true; // a quorum has committed less than this member once had
         }
-        let recorded = || {
-            self.added.origins.values().filter(|it| it.inc == ran.inc).filter_map(|it| it.digest)
-        };
+        let recorded =
+            || self.records.origins().filter(|it| it.inc == ran.inc).filter_map(|it| it.digest);
         let has_writes = found.revision > 1;
         // With the token of a plan, a restore by hand gives this seat the member id that the plan gave it.
         let is_placed = data.incarnation.as_ref().is_some_and(|noted| {
@@ -388,15 +383,16 @@ impl<'a> SeatHistory<'a> {
 
     /// The seats whose members the gate asks before it lets diverged data start.
     pub fn other_seats(&self) -> impl Iterator<Item = &'a Seat> {
-        self.ctrl.seats.iter().filter(|seat| {
-            seat.id != self.seat_id && self.added.diverged(self.records, seat.id).is_none()
-        })
+        self.ctrl
+            .seats
+            .iter()
+            .filter(|seat| seat.id != self.seat_id && self.records.diverged(seat.id).is_none())
     }
 
     /// The voters that have the recorded ids but a different log. Removed members are omitted: they can reach no peer.
     pub(crate) fn other_logs(self) -> impl Iterator<Item = (&'a Seat, &'a Diverged)> {
         self.ctrl.seats.iter().filter_map(move |seat| {
-            let it = self.added.diverged(self.records, seat.id)?;
+            let it = self.records.diverged(seat.id)?;
             let has_ids = matches!(it.data.cause, Cause::OtherLog | Cause::Copied);
             (has_ids && self.ctrl.is_member(seat.id)).then_some((seat, it))
         })
@@ -418,7 +414,7 @@ impl<'a> SeatHistory<'a> {
     pub(crate) fn has_recorded_voter(self) -> bool {
         self.possible_voters().map(|it| it.seat_id).any(|id| {
             id != self.seat_id
-                && self.added.diverged(self.records, id).is_none()
+                && self.records.diverged(id).is_none()
                 && !self.records.is_attested(id, self.ctrl.inc)
         })
     }
@@ -456,21 +452,17 @@ impl<'a> SeatHistory<'a> {
     }
 
     /// The write that records diverged data, or with `None` that it is no longer there.
-    pub fn recording(&self, diverged: Option<Diverged>) -> (Change, FieldChange) {
-        let before = self.added.diverged.get(&self.seat_id);
-        change::record_diverged(self.ctrl, self.seat_id, self.records, before, diverged)
+    pub fn recording(&self, diverged: Option<Diverged>) -> Change {
+        change::record_diverged(self.ctrl, self.seat_id, self.records.seat(self.seat_id), diverged)
     }
 
     /// The incarnation in which data was last set aside, by a restore or by `replace` for a diverged node.
     pub fn set_aside_in(&self) -> Option<u64> {
         let ctrl = self.ctrl;
-        let was_named = self
-            .added
-            .confirmed
-            .as_ref()
-            .is_some_and(|it| it.inc == ctrl.inc && !it.diverged.is_empty());
-        let mut left = ctrl.seats.iter().filter_map(|it| self.added.diverged(self.records, it.id));
-        let is_done = ctrl.opened && !left.any(|it| self.added.is_confirmed(it));
+        let was_named =
+            ctrl.confirmed.as_ref().is_some_and(|it| it.inc == ctrl.inc && !it.diverged.is_empty());
+        let mut left = ctrl.seats.iter().filter_map(|it| self.records.diverged(it.id));
+        let is_done = ctrl.opened && !left.any(|it| self.ctrl.is_confirmed(it));
         if was_named && is_done { Some(ctrl.inc) } else { Some(ctrl.predecessor()?.inc) }
     }
 
@@ -484,25 +476,24 @@ impl<'a> SeatHistory<'a> {
                 .filter(|it| it.inc == self.ctrl.inc && it.etcd_version == DIVERGED);
             return Some(SetAside::Diverged(replaced.max_by_key(|it| it.taken)));
         }
-        let mut all = Vec::from_iter(self.added.diverged.iter());
+        let mut all = Vec::from_iter(self.records.ever_diverged());
         all.retain(|(_, it)| ended.contains(&it.inc) && it.saved.is_some());
         let (seat_id, own) =
-            all.iter().max_by_key(|(id, it)| (**id == self.seat_id, it.data.revision))?;
+            all.iter().max_by_key(|(id, it)| (*id == self.seat_id, it.data.revision))?;
         let source = snapshot_checks::source_manifest(self.ctrl.source.as_ref()?);
         let kept = all.iter().find(|(_, it)| it.manifest() == source.as_ref());
-        let has_served = **seat_id == self.seat_id && own.data.origin.is_some();
+        let has_served = *seat_id == self.seat_id && own.data.origin.is_some();
         if kept.is_some_and(|(_, kept)| !has_served || own.is_of_one_history_with(kept)) {
             return Some(SetAside::Recorded);
         }
         let saved = own.latest_state(all.iter().map(|(_, it)| *it), catalogue);
-        let is_only_here = saved.is_none() && **seat_id == self.seat_id;
+        let is_only_here = saved.is_none() && *seat_id == self.seat_id;
         Some(if is_only_here { SetAside::OldMember } else { SetAside::Diverged(saved) })
     }
 }
 
 /// The history that a restore has not kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SetAside<'a> {
     /// The history that the lock table records.
     Recorded,
@@ -602,7 +593,7 @@ mod tests {
             ..Provenance::new(cluster_id, member_id, Origin::Known(own))
         };
         for digest in [None, Some(own), Some(other)] {
-            let mut added = AddedFields::default();
+            let mut records = records.clone();
             let origin = RecordedOrigin {
                 inc: 2,
                 cluster_id,
@@ -611,8 +602,10 @@ mod tests {
                 forced: 0,
                 forced_with: None,
             };
-            added.origins.insert(SeatId(1), origin);
-            let history = SeatHistory::new(&records, &added, "a").expect("the seat");
+            records
+                .seats
+                .push((SeatId(1), SeatRecord { origin: Some(origin), ..SeatRecord::default() }));
+            let history = SeatHistory::new(&records, "a").expect("the seat");
             assert_eq!(history.compare(&me, &data, &found).is_some(), digest == Some(other));
         }
     }

@@ -3,8 +3,6 @@
 //! Votes, fences, replacements and starts all use this answer. `docs/reference/data-directory.md` has a table of all
 //! cases.
 
-#[allow(deprecated)]
-pub use crate::compat::member_data::{DataState, classify};
 use crate::{
     cluster::{ClusterId, MemberId},
     mutant::{self, Mutant},
@@ -44,7 +42,6 @@ pub struct ExpectedData<'a> {
 
 /// The state of a data directory relative to its expected member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum DataCondition {
     /// There is no log, because a restored member is being put in place.
     Swapping,

@@ -27,6 +27,8 @@ pub struct Identity {
     pub boot_id: String,
     /// Where its member is; `None` if the agent has no member.
     pub location: Option<MemberLocation>,
+    /// In a pod: the process named by the sign-off marker that was on the volume when this process started.
+    pub signed_off: Option<Nonce>,
 }
 
 /// Where a member keeps its data and how its peers reach it. If agents of two clusters run on one machine,

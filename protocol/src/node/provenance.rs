@@ -11,7 +11,6 @@ use alloc::{format, string::String, vec::Vec};
 
 /// The first request in a cluster's log. Its id contains the time, so no other history begins with the same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Origin {
     /// The log has no request yet.
     Pending,
@@ -68,7 +67,6 @@ impl LogSamples {
 
 /// What was read of `start::HOLD_FILE`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Hold {
     /// This machine keeps no such file.
     NotKept,
@@ -93,7 +91,6 @@ impl From<Option<String>> for Hold {
 
 /// The provenance of the data in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Provenance {
     /// The cluster id in the log.
     pub cluster_id: ClusterId,

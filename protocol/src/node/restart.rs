@@ -178,7 +178,7 @@ mod tests {
     fn me(name: &str) -> Identity {
         let (instance, nonce) = (Instance(format!("i-{name}")), Nonce("n".into()));
         let boot_id = format!("boot-{name}");
-        Identity { instance, nonce, name: name.into(), boot_id, location: None }
+        Identity { instance, nonce, name: name.into(), boot_id, location: None, signed_off: None }
     }
 
     fn ran(at: u8) -> MemberHost {

@@ -12,10 +12,10 @@ use crate::{
     mutant::{self, Mutant},
     observation::{EtcdStatus, LogState, MemberData, PersistentState},
     provenance::{PeerCheck, Provenance},
-    registry::{AddedFields, Change, FieldChange, Records},
+    registry::{Change, Records},
     turn::StartEtcd,
 };
-use alloc::{boxed::Box, format, string::String, vec::Vec};
+use alloc::{format, string::String, vec::Vec};
 
 /// The file in the state directory that holds starts back, because the evidence against them may disappear. It contains
 /// the reason.
@@ -26,7 +26,6 @@ pub const SIGN_OFF_FILE: &str = "signed-off";
 
 /// Who is about to start etcd.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Starter<'a> {
     /// The agent, which has just read the lock table, or a gate that has its permit.
     Agent(&'a StartEtcd),
@@ -50,14 +49,13 @@ pub enum Starter<'a> {
 
 /// What was read of the lock table.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Table<'a> {
     /// It could not be read.
     Unread,
     /// There is no cluster under this prefix.
     NotFounded,
     /// Its rows.
-    Read(&'a Records, &'a AddedFields),
+    Read(&'a Records),
 }
 
 /// What the etcd at another client URL has answered.
@@ -85,7 +83,6 @@ impl PeerAnswer {
 
 /// Everything that a start depends on. A caller leaves out what it can't read.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct StartFacts<'a> {
     /// Who asks.
     pub starter: Starter<'a>,
@@ -123,7 +120,6 @@ pub struct StartFacts<'a> {
 
 /// The result of [`decide`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     /// The answer.
     Decided(StartDecision),
@@ -131,7 +127,7 @@ pub enum Verdict {
     AskPeers(Vec<String>),
     /// etcd may start, for this reason, once this write has recorded its diverged data. No agent may be running, and the
     /// gates of its peers would take it for the recorded member.
-    RecordFirst(String, Box<(Change, FieldChange)>),
+    RecordFirst(String, Change),
 }
 
 impl Verdict {
@@ -221,7 +217,7 @@ impl<'a> StartFacts<'a> {
 
     /// Whether the lock table was read, and is no older copy.
     pub(crate) fn has_table(&self) -> bool {
-        matches!(self.table, Table::Read(records, _) if records
+        matches!(self.table, Table::Read(records) if records
             .ctrl
             .as_ref()
             .is_some_and(|ctrl| !ctrl.reached().is_behind(self.state.reached())))
@@ -239,8 +235,8 @@ impl<'a> StartFacts<'a> {
     }
 
     fn history(&self) -> Option<SeatHistory<'a>> {
-        let Table::Read(records, added) = self.table else { return None };
-        SeatHistory::new(records, added, self.name).filter(|_| self.has_table())
+        let Table::Read(records) = self.table else { return None };
+        SeatHistory::new(records, self.name).filter(|_| self.has_table())
     }
 
     fn node(&self) -> Option<&'a Seat> {
@@ -250,7 +246,7 @@ impl<'a> StartFacts<'a> {
     fn stored_cluster(&self) -> StoredCluster {
         match self.table {
             // a table that has lost the cluster's record proves nothing about this machine
-            Table::Read(records, _) => {
+            Table::Read(records) => {
                 records.ctrl.clone().map_or(StoredCluster::Unread, StoredCluster::Read)
             }
             Table::NotFounded => StoredCluster::NotFounded,
@@ -262,10 +258,10 @@ impl<'a> StartFacts<'a> {
     fn by_this_machine(&self, is_diverged: bool) -> StartDecision {
         let Self { me, data, state, .. } = *self;
         let unless_outdated = |decision| match self.table {
-            Table::Read(records, _) if !is_diverged => {
+            Table::Read(records) if !is_diverged => {
                 boot::unless_outdated(decision, data, state, records)
             }
-            Table::Read(..) | Table::Unread | Table::NotFounded => decision,
+            Table::Read(_) | Table::Unread | Table::NotFounded => decision,
         };
         match self.starter {
             // The permit would undo these faults of the coordinator.
@@ -325,7 +321,7 @@ impl<'a> StartFacts<'a> {
         let statuses = Vec::from_iter(answers.iter().map(|it| it.status.clone()));
         match history.unless_beside_cluster(decision, &diverged, found, &statuses) {
             StartDecision::Start(why) => {
-                Verdict::RecordFirst(why, history.recording(Some(diverged)).into())
+                Verdict::RecordFirst(why, history.recording(Some(diverged)))
             }
             no @ (StartDecision::Pending(_)
             | StartDecision::Fenced(_)

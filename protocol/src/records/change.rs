@@ -17,9 +17,9 @@ use crate::{
     pace::AgentPace,
     plan::Plan,
     registry::{
-        Change, ClusterRecord, Guard, Lease, Listing, ObjectRef, Owner, Phase, Predecessor,
-        Question, RecordChange, Records, Row, Salvage, Saver, Scalar, SeatRecord, UnattendedMember,
-        WaitingFor,
+        Change, ClusterRecord, Guard, Lease, LocalSalvage, ObjectRef, Owner, Phase, Question,
+        RecordChange, Records, Row, Salvage, Saver, Scalar, SeatRecord, UnattendedMember,
+        WaitingFor, Witness,
     },
 };
 use alloc::{borrow::ToOwned, boxed::Box, string::String, vec, vec::Vec};
@@ -180,14 +180,6 @@ pub fn commit(
         change.checks.retain(|(row, _)| counted.iter().any(|seat_id| *row == Row::Seat(*seat_id)));
     }
     change
-}
-
-/// Adds the `Predecessor`, the facts from which the source was chosen, to a commit.
-pub(crate) fn with_predecessor(mut commit: Change, predecessor: Option<Predecessor>) -> Change {
-    if let RecordChange::Ctrl { after, .. } = &mut *commit.record {
-        after.predecessor = predecessor.map(Box::new);
-    }
-    commit
 }
 
 /// The attribute belongs to an earlier attempt, or does not exist.
@@ -399,25 +391,15 @@ pub fn draft(ctrl: &ClusterRecord, draft: Option<Plan>) -> Change {
     Change { name: "draft", ..operator_command(ctrl, after) }
 }
 
-/// Carries a change of the attribute `local`. Any agent may.
-pub(crate) fn local_salvage(ctrl: &ClusterRecord) -> Change {
-    Change { name: "local salvage", ..operator_command(ctrl, ctrl.clone()) }
+/// Records a survivor's local salvage, or removes it. Any agent may.
+pub(crate) fn local_salvage(ctrl: &ClusterRecord, local: Option<LocalSalvage>) -> Change {
+    let after = ClusterRecord { local: local.map(Box::new), ..ctrl.clone() };
+    Change { name: "local salvage", ..operator_command(ctrl, after) }
 }
 
-/// Carries the attribute `survivor_first` of a seat's owner.
-pub(crate) fn survivor_first(seat_id: SeatId, records: &Records, owner: &Owner) -> Change {
-    diverged::to_seat("survivor first", seat_id, records, text("owner.nonce", &owner.nonce.0))
-}
-
-/// Carries the attribute `skipped_save` of a seat's owner.
-pub(crate) fn skipped_save(seat_id: SeatId, records: &Records, owner: &Owner) -> Change {
-    Change { name: "skipped save", ..survivor_first(seat_id, records, owner) }
-}
-
-/// Carries the attribute `listed`, which was `read` before. A late copy of a machine's first write can't undo its exclusion.
-pub(crate) fn listing(seat_id: SeatId, records: &Records, read: Option<&Listing>) -> Change {
-    let guard = read.map_or(Guard::Absent("listed"), |it| text("listed.instance", &it.instance.0));
-    diverged::to_seat("listed", seat_id, records, guard)
+/// Changes the record of witness mode; `None` turns the mode off. Any agent may.
+pub(crate) fn witness(ctrl: &ClusterRecord, witness: Option<Witness>) -> Change {
+    operator_command(ctrl, ClusterRecord { witness: witness.map(Box::new), ..ctrl.clone() })
 }
 
 /// Records another pace. Any agent may.

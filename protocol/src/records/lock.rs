@@ -73,7 +73,7 @@ pub enum MoveRefusal {
     Busy,
     /// The agent of the member with this name does not vote.
     Silent(String),
-    /// The agent of the member with this name would not find the table afterwards.
+    /// The agent of the member with this name is too old to run beside this program.
     AgentTooOld(String),
 }
 
@@ -91,7 +91,7 @@ impl MoveFacts<'_> {
             return Some(MoveRefusal::Busy);
         }
         ctrl.seats.iter().find_map(|seat| match self.fresh_vote(seat.id) {
-            Some(vote) if vote.follows_lock => None,
+            Some(vote) if vote.stores.is_some() => None,
             Some(_) => Some(MoveRefusal::AgentTooOld(seat.name.clone())),
             // a seat stays when its member is removed
             None => ctrl.is_member(seat.id).then(|| MoveRefusal::Silent(seat.name.clone())),

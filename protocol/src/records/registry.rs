@@ -5,8 +5,8 @@
 //! and the condition under which it may be written (`docs/protocol/records.md#records`).
 
 pub mod adoption;
-mod attributes;
 mod conditional;
+mod confirmation;
 mod diverged;
 mod local_salvage;
 mod membership;
@@ -16,11 +16,10 @@ mod records;
 mod volume;
 mod witness;
 
-#[allow(deprecated)]
-pub use crate::compat::added;
 pub use crate::plan::{ObjectRef, RestoreSource};
 use crate::{
     cluster::{ClusterId, Digest, Instance, Member, MemberId, Nonce, Seat, SeatId},
+    manifest::Manifest,
     observation::{
         AttemptId, ContentCheck, EntryId, LogSummary, MemberHost, MemberLocation, MemberProgress,
         OperatorStop, TableState,
@@ -30,18 +29,20 @@ use crate::{
 };
 pub use adoption::Adoption;
 use alloc::{boxed::Box, string::String, vec::Vec};
-pub use attributes::{AddedFields, FieldChange};
-pub(crate) use attributes::{Confirmation, Field, Listing};
 pub use conditional::{Change, Guard, RecordChange, Row, Scalar, WriteOutcome};
-pub(crate) use diverged::{Cause, DivergedData, RecordedOrigin};
-pub use diverged::{Diverged, OtherDataDir};
-pub(crate) use local_salvage::{LocalSalvage, SkippedSave, Upload};
+pub use confirmation::Confirmation;
+pub(crate) use diverged::{Cause, DivergedData};
+pub use diverged::{Diverged, OtherDataDir, RecordedOrigin};
+pub(crate) use local_salvage::Upload;
+pub use local_salvage::{LocalSalvage, SkippedSave};
 pub(crate) use membership::seat_numbers;
 pub use predecessor::{Predecessor, Survivor};
 pub use question::{Proposal, Question};
 pub use records::{Records, Saver};
-pub(crate) use volume::{ITS_AGENT, LeftLog, VolumeRecord};
-pub(crate) use witness::{NamedHalf, Witness};
+pub use volume::VolumeRecord;
+pub(crate) use volume::{ITS_AGENT, LeftLog};
+pub(crate) use witness::NamedHalf;
+pub use witness::Witness;
 
 /// What the cluster is doing (`docs/protocol.md#phases`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -141,6 +142,12 @@ pub struct ClusterRecord {
     pub approved: Vec<Approval>,
     /// The snapshots that operators adopted: those of other clusters, and doubtful ones of this cluster.
     pub adopted: Vec<Adoption>,
+    /// What the operator was shown with the last command that may give up data.
+    pub confirmed: Option<Box<Confirmation>>,
+    /// Set while witness mode is on.
+    pub witness: Option<Box<Witness>>,
+    /// The salvage that a survivor has kept on its own disk, in order to go first.
+    pub local: Option<Box<LocalSalvage>>,
     /// A unique tag of the last write. After a lost response, it tells the agent whether its write was applied.
     pub op_id: String,
 }
@@ -295,6 +302,18 @@ pub struct SeatRecord {
     /// A raft index that the member had on disk when this was last written. If the log on disk ends earlier, the disk
     /// is an older copy.
     pub reached: Option<MemberProgress>,
+    /// How the log of the member in `ran` begins.
+    pub origin: Option<RecordedOrigin>,
+    /// The last data on the seat's machine that left the cluster's history. Read it with [`Records::diverged`].
+    pub diverged: Option<Box<Diverged>>,
+    /// The last process that had `REQUORUM_RESTORE=survivor-first`.
+    pub survivor_first: Option<Nonce>,
+    /// The state of the member when it left out the last snapshot before a fence.
+    pub skipped_save: Option<SkippedSave>,
+    /// Where the cloud has listed the machine that ran the member.
+    pub listed: Option<Listing>,
+    /// Set if the seat's machine is the volume of a pod.
+    pub volume: Option<Box<VolumeRecord>>,
     /// A unique tag of the last write.
     pub op_id: String,
 }
@@ -343,6 +362,14 @@ pub struct Attestation {
     pub by: String,
     /// How they know.
     pub because: String,
+}
+
+/// Records that the cloud has listed a machine (`docs/protocol/fences.md#cloud-evidence`).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Listing {
+    pub(crate) instance: Instance,
+    /// The account and region in which it was listed. `None`: it has voted while it was not listed there.
+    pub(crate) scope: Option<String>,
 }
 
 /// A fence record: why a member counts as unable to run (`docs/protocol.md#fencing`).
@@ -454,6 +481,9 @@ impl ClusterRecord {
             asked: None,
             approved: Vec::new(),
             adopted: Vec::new(),
+            confirmed: None,
+            witness: None,
+            local: None,
             op_id: String::new(),
         }
     }
@@ -517,6 +547,26 @@ impl ClusterRecord {
     /// Whether `seat_id` has a voter in this incarnation.
     pub fn is_member(&self, seat_id: SeatId) -> bool {
         self.members.iter().any(|member| member.seat_id == seat_id)
+    }
+
+    /// The salvage on record that has yet to be uploaded.
+    pub fn local_salvage(&self) -> Option<&Manifest> {
+        self.local.as_ref().filter(|it| it.upload == Upload::Pending).map(|it| &it.manifest)
+    }
+
+    /// The salvage on record that was lost before its upload.
+    pub fn lost_salvage(&self) -> Option<&Manifest> {
+        self.local.as_ref().filter(|it| it.upload == Upload::Impossible).map(|it| &it.manifest)
+    }
+
+    /// Whether the record names this salvage, uploaded or not.
+    pub fn has_salvage(&self, manifest: &Manifest) -> bool {
+        self.local.as_ref().is_some_and(|it| it.manifest == *manifest)
+    }
+
+    /// Whether an operator's command has named this diverged data.
+    pub(crate) fn is_confirmed(&self, diverged: &Diverged) -> bool {
+        self.confirmed.as_ref().is_some_and(|it| it.diverged.contains(&diverged.id))
     }
 
     /// Whether the attempt must stop if there is a quorum, or if a restart could bring one back. That is so

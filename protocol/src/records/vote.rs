@@ -44,8 +44,8 @@ pub struct Vote {
     pub versions: InstalledVersions,
     /// The error with which etcd ended, if it does not run.
     pub etcd_error: Option<String>,
-    /// Whether the agent finds the lock table after it was moved. Those of the first release do not.
-    pub follows_lock: bool,
+    /// How the agent reaches the stores; `None` if it is older than 0.5.0.
+    pub stores: Option<StoreAccess>,
     /// The last raft index that the member applied, while its seat is getting a new member; 0 if it does not answer.
     /// Nothing else shows that a learner is in contact with etcd's leader, because it serves no linearizable read.
     pub learner_applied: Option<u64>,
@@ -55,6 +55,17 @@ pub struct Vote {
     /// The member has failed, and nothing on its machine rules out an early attempt
     /// (`docs/protocol/detection.md#early-attempts`).
     pub allows_early: bool,
+}
+
+/// How an agent reaches the stores. Only one atomic lock table keeps both sites from going on alone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct StoreAccess {
+    /// The endpoint and name of the bucket.
+    pub bucket: String,
+    /// The same for the table in DynamoDB, whether or not the cluster uses it.
+    pub table: String,
+    /// `REQUORUM_LOCK_NOT_ATOMIC=allow`.
+    pub allows_not_atomic: bool,
 }
 
 /// The health of a member, as its agent sees it.

@@ -1,18 +1,16 @@
 //! The commands `away` and `away --cancel`, and what their record means
 //! (`docs/protocol/witness.md#members-that-are-away`).
 
-#[allow(deprecated)]
-pub use crate::compat::writes::{cancel, request};
 use crate::{
     cluster::{SeatId, ids_of},
     observation::Identity,
     reason::{Reason, ReasonCode},
-    registry::{AddedFields, Change, ClusterRecord, FieldChange, Records, Witness},
+    registry::{Change, ClusterRecord, Records, Witness},
     witness::switch,
 };
 use alloc::format;
 
-impl AddedFields {
+impl ClusterRecord {
     /// Whether a seat is to have no voter.
     pub fn is_away(&self, seat_id: SeatId) -> bool {
         self.witness.as_ref().is_some_and(|it| it.away.contains_key(&seat_id))
@@ -24,12 +22,12 @@ impl AddedFields {
     }
 
     /// Whether a seat is away, and neither the quorum nor a failover needs its node any more.
-    pub fn is_out(&self, ctrl: &ClusterRecord, seat_id: SeatId) -> bool {
-        let is_sealed = self.witness.as_ref().is_some_and(|it| it.sealed == ids_of(&ctrl.members));
+    pub fn is_out(&self, seat_id: SeatId) -> bool {
+        let is_sealed = self.witness.as_ref().is_some_and(|it| it.sealed == ids_of(&self.members));
         self.is_away(seat_id)
-            && !ctrl.is_member(seat_id)
-            && !is_changing(ctrl, seat_id)
-            && (is_sealed || !ctrl.members.len().is_multiple_of(2))
+            && !self.is_member(seat_id)
+            && !is_changing(self, seat_id)
+            && (is_sealed || !self.members.len().is_multiple_of(2))
     }
 }
 
@@ -47,14 +45,9 @@ pub(crate) fn is_changing(ctrl: &ClusterRecord, seat_id: SeatId) -> bool {
 ///
 /// # Errors
 /// Why the command is refused.
-pub fn announce(
-    ctrl: &ClusterRecord,
-    records: &Records,
-    added: &AddedFields,
-    me: &Identity,
-) -> Result<(Change, FieldChange), Reason> {
+pub fn announce(ctrl: &ClusterRecord, records: &Records, me: &Identity) -> Result<Change, Reason> {
     let name = &me.name;
-    let (mut witness, seat_id) = find(ctrl, added, name)?;
+    let (mut witness, seat_id) = find(ctrl, name)?;
     witness.away.insert(seat_id, Some(me.boot_id.clone()));
     let why = if records.seat(seat_id).owner.as_ref().is_none_or(|it| it.instance != me.instance) {
         format!("this machine does not have the seat of {name}: run the command on that node")
@@ -70,12 +63,8 @@ pub fn announce(
 ///
 /// # Errors
 /// Why the command is refused.
-pub fn withdraw(
-    ctrl: &ClusterRecord,
-    added: &AddedFields,
-    name: &str,
-) -> Result<(Change, FieldChange), Reason> {
-    let (mut witness, seat_id) = find(ctrl, added, name)?;
+pub fn withdraw(ctrl: &ClusterRecord, name: &str) -> Result<Change, Reason> {
+    let (mut witness, seat_id) = find(ctrl, name)?;
     // A removal can't be taken back, so the node's agent ends the absence afterwards.
     if witness.away.remove(&seat_id).is_some() && is_changing(ctrl, seat_id) {
         witness.away.insert(seat_id, None);
@@ -83,15 +72,11 @@ pub fn withdraw(
     switch(ctrl, Some(witness))
 }
 
-fn find(
-    ctrl: &ClusterRecord,
-    added: &AddedFields,
-    name: &str,
-) -> Result<(Witness, SeatId), Reason> {
+fn find(ctrl: &ClusterRecord, name: &str) -> Result<(Witness, SeatId), Reason> {
     let seat = ctrl.seat_named(name).ok_or_else(|| Reason::unknown_seat(name))?;
     let text =
         "a node can be away only in witness mode, which is off: see `requorum witness on --help`";
     let witness =
-        added.witness.clone().ok_or_else(|| Reason::new(ReasonCode::SettingsConflict, text))?;
-    Ok((witness, seat.id))
+        ctrl.witness.clone().ok_or_else(|| Reason::new(ReasonCode::SettingsConflict, text))?;
+    Ok((*witness, seat.id))
 }

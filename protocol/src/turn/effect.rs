@@ -12,7 +12,7 @@ use crate::{
     pack::{self, ExtendedChain},
     plan::Plan,
     provenance::PeerCheck,
-    registry::{Adoption, Change, FieldChange, ObjectRef, RestoreSource},
+    registry::{Adoption, Change, ObjectRef, RestoreSource},
     vote::Vote,
 };
 use alloc::{boxed::Box, string::String, vec::Vec};
@@ -45,7 +45,6 @@ impl Lane {
 
 /// Something that the agent shall do. Each lane has an enum of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Effect {
     /// [`Lane::LockTable`].
     Table(TableEffect),
@@ -72,7 +71,6 @@ pub enum Effect {
 
 /// Reads and writes of the lock table, and of the file that names the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum TableEffect {
     /// Test whether both stores honour conditional writes. Must precede every other write.
     ProbeStores,
@@ -81,19 +79,13 @@ pub enum TableEffect {
     /// Read all records of the cluster from the lock table, with consistent reads.
     ReadRecords,
     /// Write a record if its condition and the conditions on other records hold at that moment.
-    Write {
-        /// The record and the conditions.
-        change: Change,
-        /// An attribute of the same row that changes with it.
-        field: Option<FieldChange>,
-    },
+    Write(Change),
     /// Write `cluster.json` if there is none. The cluster record that it names must exist already.
     CreateCluster(NewCluster),
 }
 
 /// Changes to this machine: etcd's process, its data and the agent's own files.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum MachineEffect {
     /// Kill etcd and wait until it is shown to be stopped.
     Stop,
@@ -148,7 +140,6 @@ pub enum MachineEffect {
 
 /// Work on snapshots, plans and copies of data.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum DataEffect {
     /// Start etcd on a copy of the stopped member's data. Fails with `Bad` only if etcd refuses the content.
     OpenCopy,
@@ -211,7 +202,6 @@ pub enum DataEffect {
 
 /// Work on a restore that is not committed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum DraftEffect {
     /// Download the draft's snapshot, restore it into `.requorum/new/<draft>`, and compare the result with the
     /// snapshot. Leaves a tenth of the volume free.
@@ -227,7 +217,6 @@ pub enum DraftEffect {
 
 /// Reads and changes of etcd's members and alarms.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum EtcdEffect {
     /// Read etcd's member list after a linearizable read.
     ListMembers,
@@ -442,23 +431,13 @@ impl Effect {
 }
 
 impl TableEffect {
-    /// A write of the record alone.
-    pub const fn write(change: Change) -> Self {
-        Self::Write { change, field: None }
-    }
-
-    /// A write of the record and of an attribute.
-    pub fn write_with(change: Change, field: impl Into<Option<FieldChange>>) -> Self {
-        Self::Write { change, field: field.into() }
-    }
-
     /// What the effect does, in a word or two.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::ProbeStores => "prove the stores",
             Self::Discover => "discover",
             Self::ReadRecords => "read the table",
-            Self::Write { change, .. } => change.name,
+            Self::Write(change) => change.name,
             Self::CreateCluster(_) => "found",
         }
     }

@@ -11,7 +11,7 @@ use crate::{
     observation::{InstanceState, LogSummary, NodeObservation},
     plan::Plan,
     provenance::Provenance,
-    registry::{AddedFields, ObjectRef, OtherDataDir, Records, WriteOutcome},
+    registry::{ObjectRef, OtherDataDir, Records, WriteOutcome},
     time::{Moment, Span},
     version::EtcdVersion,
     vote::Vote,
@@ -20,7 +20,6 @@ use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
 
 /// Something that the coordinator must react to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Event {
     /// Time has passed.
     Tick,
@@ -43,12 +42,11 @@ pub enum Event {
 
 /// The result of an effect.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Outcome {
     /// Of `Discover`: the uid in `cluster.json`; `None` if there is no such file.
     Discovered(Option<String>),
-    /// Of `ReadRecords`: the records and the further attributes of the same rows.
-    Records(Arc<Records>, Arc<AddedFields>),
+    /// Of `ReadRecords`.
+    Records(Arc<Records>),
     /// Of `Write`.
     Written(WriteOutcome),
     /// Of `CreateCluster`.
@@ -130,7 +128,6 @@ pub enum Outcome {
 
 /// What an observation shows of the history of the member's data.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum DataHistory {
     /// The data directory holds a log. This must be read after etcd's status.
     Provenance(Arc<Provenance>),

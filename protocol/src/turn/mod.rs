@@ -16,9 +16,8 @@ pub use event::{DataHistory, Event, Failure, FailureKind, Outcome};
 
 /// Why the coordinator acts or waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Explanation {
-    /// The name of the rule in `protocol/src/coordinator/rules.rs`. A later release may have other rules.
+    /// The name of the rule in `protocol/src/coordinator/rules.rs`.
     pub rule: &'static str,
     /// Its reason.
     pub reason: Reason,
@@ -26,7 +25,6 @@ pub struct Explanation {
 
 /// An effect that the agent has to begin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RequestedEffect {
     /// The effect.
     pub effect: Effect,
@@ -36,7 +34,6 @@ pub struct RequestedEffect {
 
 /// The result of one call of `Coordinator::turn`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Turn {
     /// Effects to begin now, each in its own lane.
     pub effects: Vec<RequestedEffect>,

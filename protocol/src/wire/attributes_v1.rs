@@ -1,30 +1,25 @@
-//! The format of the [`AddedFields`]: `confirmed`, `witness` and `local` in the row `ctrl`, the others in the rows of seats.
+//! The formats of `confirmed`, `witness` and `local` in the row `ctrl`, and of the rarer attributes in the rows of seats.
 //! Conditions use `diverged.id`, `diverged.v` and `listed.instance`, so their type and meaning never change.
 
 use super::{
     WireError,
-    ctrl_v1::{LAYOUT, LAYOUT_WITH_WITNESS},
-    fields::{Fields, Node},
+    fields::Node,
+    log_v1::{log, read_log},
     manifest_v1::{encode_manifest, parse_manifest},
-    names::parse_row,
-    registry_v1::WireChange,
-    slot_v1::{log, read_log},
 };
 use crate::{
     cluster::{Instance, Nonce},
     provenance::LogSamples,
     registry::{
-        AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, FieldChange, LeftLog,
-        Listing, LocalSalvage, NamedHalf, OtherDataDir, Proposal, RecordedOrigin, Row, SkippedSave,
-        Upload, VolumeRecord, Witness,
+        Cause, Confirmation, Diverged, DivergedData, LeftLog, Listing, LocalSalvage, NamedHalf,
+        OtherDataDir, Proposal, RecordedOrigin, SkippedSave, Upload, VolumeRecord, Witness,
     },
 };
 use alloc::{
-    format,
     string::{String, ToString},
     vec::Vec,
 };
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 const CAUSES: [(Cause, &str); 4] = [
     (Cause::OtherCluster, "other-cluster"),
@@ -35,88 +30,24 @@ const CAUSES: [(Cause, &str); 4] = [
 const UPLOADS: [(Upload, &str); 3] =
     [(Upload::Pending, "pending"), (Upload::Done, "done"), (Upload::Impossible, "impossible")];
 
-/// Reads the added attributes from the rows that `parse_records` has accepted.
-///
-/// # Errors
-/// A sentence that names the row and the attribute that can't be read.
-pub fn parse_added<'a>(
-    rows: impl IntoIterator<Item = (&'a str, &'a Map<String, Value>)>,
-) -> Result<AddedFields, WireError> {
-    let mut added = AddedFields::default();
-    for (name, attributes) in rows {
-        let record = format!("row `{name}`");
-        let at = Fields::of(&record, attributes);
-        match parse_row(name)? {
-            Some(Row::Ctrl) => {
-                added.confirmed = at.get("confirmed").optional(read_confirmation)?;
-                added.witness = at.get("witness").optional(read_witness)?;
-                added.local = at.get("local").optional(read_local)?;
-            }
-            Some(Row::Seat(id)) => {
-                let nonce =
-                    at.get("survivor_first").optional(|it| it.map()?.get("nonce").text())?;
-                added.survivor_first.extend(nonce.map(|it| (id, Nonce(it))));
-                let skipped = at.get("skipped_save").optional(read_skipped_save)?;
-                added.skipped_saves.extend(skipped.map(|it| (id, it)));
-                added.listings.extend(at.get("listed").optional(read_listing)?.map(|it| (id, it)));
-                added.volumes.extend(at.get("volume").optional(read_volume)?.map(|it| (id, it)));
-                added.origins.extend(at.get("origin").optional(read_origin)?.map(|it| (id, it)));
-                added
-                    .diverged
-                    .extend(at.get("diverged").optional(read_diverged)?.map(|it| (id, it)));
-            }
-            Some(Row::Save) | None => {}
-        }
-    }
-    Ok(added)
+/// An attribute's map without its nulls, which are never stored.
+fn stored(mut attribute: Value) -> Value {
+    attribute.as_object_mut().into_iter().for_each(|map| map.retain(|_, it| !it.is_null()));
+    attribute
 }
 
-impl WireChange {
-    /// Adds the change of an attribute to this write.
-    #[must_use]
-    pub fn with_field(mut self, field: Option<&FieldChange>) -> Self {
-        let Some(field) = field else { return self };
-        let (name, value) = match &*field.0 {
-            Field::Confirmed(it) => ("confirmed", it.as_ref().map(confirmation)),
-            Field::Witness(it) => {
-                let layout = if it.is_some() { LAYOUT_WITH_WITNESS } else { LAYOUT };
-                self.set.insert("layout".into(), layout.into());
-                ("witness", it.as_ref().map(witness))
-            }
-            Field::Local(it) => ("local", it.as_ref().map(local)),
-            Field::SurvivorFirst(it) => ("survivor_first", Some(json!({ "nonce": it.0 }))),
-            Field::SkippedSave(it) => {
-                ("skipped_save", Some(json!({ "inc": it.inc, "revision": it.revision })))
-            }
-            Field::Listing(it) => {
-                ("listed", Some(json!({ "instance": it.instance.0, "scope": it.scope })))
-            }
-            Field::Volume(it) => ("volume", Some(volume(it))),
-            Field::Origin(it) => ("origin", Some(origin(it))),
-            Field::Diverged(it) => ("diverged", it.as_ref().map(diverged)),
-        };
-        if let Some(Value::Object(mut map)) = value {
-            map.retain(|_, value| !value.is_null());
-            self.set.insert(name.into(), map.into());
-        } else {
-            self.remove.push(name.into());
-        }
-        self
-    }
-}
-
-fn confirmation(it: &Confirmation) -> Value {
+pub(super) fn confirmation(it: &Confirmation) -> Value {
     let proposal = it.proposal.map(|it| json!({ "revision": it.revision, "loss": it.loss }));
-    json!({
+    stored(json!({
         "inc": it.inc,
         "proposal": proposal,
         "diverged": it.diverged,
         "kept": it.kept,
         "replace": it.replaces.then_some(true),
-    })
+    }))
 }
 
-fn read_confirmation(node: &Node<'_>) -> Result<Confirmation, WireError> {
+pub(super) fn read_confirmation(node: &Node<'_>) -> Result<Confirmation, WireError> {
     let at = node.map()?;
     Ok(Confirmation {
         inc: at.get("inc").number()?,
@@ -130,7 +61,7 @@ fn read_confirmation(node: &Node<'_>) -> Result<Confirmation, WireError> {
     })
 }
 
-fn witness(it: &Witness) -> Value {
+pub(super) fn witness(it: &Witness) -> Value {
     let half = it.half.as_ref().map(|half| {
         let slots = Vec::from_iter(half.seats.iter().map(|id| id.0));
         json!({ "attempt": half.attempt, "slots": slots, "withdrawn": half.is_withdrawn })
@@ -139,17 +70,17 @@ fn witness(it: &Witness) -> Value {
         Some(boot_id) => json!({ "slot": id.0, "boot_id": boot_id }),
         None => json!({ "slot": id.0 }),
     }));
-    json!({
+    stored(json!({
         "prefer": Vec::from_iter(it.prefer.iter().map(|id| id.0)),
         "half": half,
         "sealed": Vec::from_iter(it.sealed.iter().map(ToString::to_string)),
         "failovers": it.failovers,
         "shrink": it.shrinks.then_some(true),
         "away": (!away.is_empty()).then_some(away),
-    })
+    }))
 }
 
-fn read_witness(node: &Node<'_>) -> Result<Witness, WireError> {
+pub(super) fn read_witness(node: &Node<'_>) -> Result<Witness, WireError> {
     let at = node.map()?;
     let away = at.get("away").optional(|all| {
         all.list(|entry| {
@@ -174,7 +105,7 @@ fn read_witness(node: &Node<'_>) -> Result<Witness, WireError> {
     })
 }
 
-fn local(it: &LocalSalvage) -> Value {
+pub(super) fn local(it: &LocalSalvage) -> Value {
     json!({
         "instance": it.instance.0,
         "manifest": String::from_utf8_lossy(&encode_manifest(&it.manifest)),
@@ -182,7 +113,7 @@ fn local(it: &LocalSalvage) -> Value {
     })
 }
 
-fn read_local(node: &Node<'_>) -> Result<LocalSalvage, WireError> {
+pub(super) fn read_local(node: &Node<'_>) -> Result<LocalSalvage, WireError> {
     let at = node.map()?;
     let upload = |text: &str| UPLOADS.iter().find(|(_, name)| *name == text).map(|it| it.0);
     Ok(LocalSalvage {
@@ -192,12 +123,28 @@ fn read_local(node: &Node<'_>) -> Result<LocalSalvage, WireError> {
     })
 }
 
-fn read_skipped_save(node: &Node<'_>) -> Result<SkippedSave, WireError> {
+pub(super) fn survivor_first(it: &Nonce) -> Value {
+    json!({ "nonce": it.0 })
+}
+
+pub(super) fn read_survivor_first(node: &Node<'_>) -> Result<Nonce, WireError> {
+    node.map()?.get("nonce").text().map(Nonce)
+}
+
+pub(super) fn skipped_save(it: &SkippedSave) -> Value {
+    json!({ "inc": it.inc, "revision": it.revision })
+}
+
+pub(super) fn read_skipped_save(node: &Node<'_>) -> Result<SkippedSave, WireError> {
     let at = node.map()?;
     Ok(SkippedSave { inc: at.get("inc").number()?, revision: at.get("revision").number()? })
 }
 
-fn read_listing(node: &Node<'_>) -> Result<Listing, WireError> {
+pub(super) fn listing(it: &Listing) -> Value {
+    stored(json!({ "instance": it.instance.0, "scope": it.scope }))
+}
+
+pub(super) fn read_listing(node: &Node<'_>) -> Result<Listing, WireError> {
     let at = node.map()?;
     Ok(Listing {
         instance: Instance(at.get("instance").text()?),
@@ -205,14 +152,16 @@ fn read_listing(node: &Node<'_>) -> Result<Listing, WireError> {
     })
 }
 
-fn volume(it: &VolumeRecord) -> Value {
+pub(super) fn volume(it: &VolumeRecord) -> Value {
     let left = it.log.as_ref().map(|it| {
         json!({ "inc": it.inc, "instance": it.instance.0, "log": log(&it.summary), "covered": it.is_covered })
     });
-    json!({ "cluster": it.cluster, "signed_off": it.signed_off.as_ref().map(|it| &it.0), "left": left })
+    stored(
+        json!({ "cluster": it.cluster, "signed_off": it.signed_off.as_ref().map(|it| &it.0), "left": left }),
+    )
 }
 
-fn read_volume(node: &Node<'_>) -> Result<VolumeRecord, WireError> {
+pub(super) fn read_volume(node: &Node<'_>) -> Result<VolumeRecord, WireError> {
     let at = node.map()?;
     Ok(VolumeRecord {
         cluster: at.get("cluster").text()?,
@@ -229,18 +178,18 @@ fn read_volume(node: &Node<'_>) -> Result<VolumeRecord, WireError> {
     })
 }
 
-fn origin(it: &RecordedOrigin) -> Value {
-    json!({
+pub(super) fn origin(it: &RecordedOrigin) -> Value {
+    stored(json!({
         "inc": it.inc,
         "cluster_id": it.cluster_id.to_string(),
         "member_id": it.member_id.to_string(),
         "sha256": it.digest.map(|digest| digest.to_string()),
         "forced": it.forced,
         "forced_with": it.forced_with.map(|version| version.to_string()),
-    })
+    }))
 }
 
-fn read_origin(node: &Node<'_>) -> Result<RecordedOrigin, WireError> {
+pub(super) fn read_origin(node: &Node<'_>) -> Result<RecordedOrigin, WireError> {
     let at = node.map()?;
     Ok(RecordedOrigin {
         inc: at.get("inc").number()?,
@@ -252,9 +201,9 @@ fn read_origin(node: &Node<'_>) -> Result<RecordedOrigin, WireError> {
     })
 }
 
-fn diverged(it: &Diverged) -> Value {
+pub(super) fn diverged(it: &Diverged) -> Value {
     let data = &it.data;
-    json!({
+    stored(json!({
         "id": it.id,
         "v": it.version,
         "inc": it.inc,
@@ -272,7 +221,7 @@ fn diverged(it: &Diverged) -> Value {
         "missing": data.missing,
         "saved_in": it.saved.as_ref().map(|(attempt, _)| attempt),
         "manifest": it.manifest(),
-    })
+    }))
 }
 
 fn samples(it: &LogSamples) -> Value {
@@ -290,7 +239,7 @@ fn read_samples(node: &Node<'_>) -> Result<LogSamples, WireError> {
     Ok(LogSamples::new(entries, at.get("commit").number()?))
 }
 
-fn read_diverged(node: &Node<'_>) -> Result<Diverged, WireError> {
+pub(super) fn read_diverged(node: &Node<'_>) -> Result<Diverged, WireError> {
     let at = node.map()?;
     let cause = |text: &str| CAUSES.iter().find(|(_, name)| *name == text).map(|(cause, _)| *cause);
     let manifest = at.get("manifest").optional(Node::text)?;
@@ -323,99 +272,98 @@ fn read_diverged(node: &Node<'_>) -> Result<Diverged, WireError> {
 mod tests {
     use super::*;
     use crate::{
-        change,
         cluster::{ClusterId, Digest, MemberId, SeatId},
         observation::{LogSummary, LogTerms},
-        registry::ClusterRecord,
+        registry::{ClusterRecord, SeatRecord},
         version::EtcdVersion,
-        wire::changed,
+        wire::{encode_ctrl, encode_slot, parse_ctrl, parse_slot},
     };
+    use alloc::format;
+    use serde_json::Map;
 
     const CLUSTER: ClusterId = ClusterId(0xc1c1_c1c1_c1c1_c1c1);
     const MEMBER: MemberId = MemberId(0xa1a1_a1a1_a1a1_a1a1);
     const DIGEST: Digest = Digest([0xab; 32]);
 
-    /// The field is written as the golden file has it, and read from there.
-    fn check(name: &str, field: Field) {
-        let golden: Value =
+    fn golden(name: &str) -> Map<String, Value> {
+        let all: Value =
             serde_json::from_str(include_str!("../../tests/golden/added_v1.json")).expect("JSON");
-        let stored = golden[name].as_object().expect(name);
-        let mut write = changed(&change::genesis(ClusterRecord::new("u".into(), Vec::new())), "op");
-        write.set.clear();
-        assert_eq!(write.with_field(Some(&field.clone().change())).set, *stored, "{name}");
-        let mut expected = AddedFields::default();
-        match field {
-            Field::Confirmed(it) => expected.confirmed = it,
-            Field::Witness(it) => expected.witness = it,
-            Field::Local(it) => expected.local = it,
-            Field::SurvivorFirst(it) => expected.survivor_first.extend([(SeatId(1), it)]),
-            Field::SkippedSave(it) => expected.skipped_saves.extend([(SeatId(1), it)]),
-            Field::Listing(it) => expected.listings.extend([(SeatId(1), it)]),
-            Field::Volume(it) => expected.volumes.extend([(SeatId(1), it)]),
-            Field::Origin(it) => expected.origins.extend([(SeatId(1), it)]),
-            Field::Diverged(it) => expected.diverged.extend(it.map(|it| (SeatId(1), it))),
-        }
-        let row =
-            if expected.confirmed.is_some() || expected.has_witness() || expected.local.is_some() {
-                "ctrl"
-            } else {
-                "slot#1"
-            };
-        assert_eq!(parse_added([(row, stored)]), Ok(expected), "{name}");
+        all[name].as_object().expect(name).clone()
+    }
+
+    /// The edit changes the row `ctrl` as the golden file says, and is read from there.
+    fn in_ctrl(name: &str, edit: impl FnOnce(&mut ClusterRecord)) {
+        let mut record = ClusterRecord::new("u".into(), crate::example::seats(&["a"]));
+        let mut row = encode_ctrl(&record);
+        row.extend(golden(name));
+        edit(&mut record);
+        assert_eq!((encode_ctrl(&record), parse_ctrl(&row)), (row, Ok(record)), "{name}");
+    }
+
+    /// The same for the row of a seat.
+    fn in_seat(name: &str, edit: impl FnOnce(&mut SeatRecord)) {
+        let mut record = SeatRecord::default();
+        let mut row = encode_slot(&record);
+        row.extend(golden(name));
+        edit(&mut record);
+        assert_eq!((encode_slot(&record), parse_slot(&row)), (row, Ok(record)), "{name}");
     }
 
     #[test]
     fn confirmations_keep_their_stored_format() {
         let mut it = Confirmation { inc: 3, ..Confirmation::default() };
-        check(
-            "confirmed_replace",
-            Field::Confirmed(Some(Confirmation { replaces: true, ..it.clone() })),
-        );
-        check("confirmed_minimal", Field::Confirmed(Some(it.clone())));
+        in_ctrl("confirmed_replace", |record| {
+            record.confirmed = Some(Confirmation { replaces: true, ..it.clone() }.into())
+        });
+        in_ctrl("confirmed_minimal", |record| record.confirmed = Some(it.clone().into()));
         it.proposal = Some(Proposal { revision: 54, loss: 5 });
         it.diverged.push("d-1".into());
-        check("confirmed_full", Field::Confirmed(Some(it.clone())));
+        in_ctrl("confirmed_full", |record| record.confirmed = Some(it.clone().into()));
         it.kept = Some("b".into());
-        check("confirmed_kept", Field::Confirmed(Some(it)));
+        in_ctrl("confirmed_kept", |record| record.confirmed = Some(it.into()));
     }
 
     #[test]
     fn the_witness_keeps_its_stored_format() {
         let it = Witness { prefer: [SeatId(1)].into(), ..Witness::default() };
-        check("witness_minimal", Field::Witness(Some(it.clone())));
+        in_ctrl("witness_minimal", |record| record.witness = Some(it.clone().into()));
         let away = [(SeatId(0), Some("0b7c".into())), (SeatId(2), None)].into();
-        check("witness_away", Field::Witness(Some(Witness { shrinks: true, away, ..it.clone() })));
+        in_ctrl("witness_away", |record| {
+            record.witness = Some(Witness { shrinks: true, away, ..it.clone() }.into())
+        });
         let half = Some(NamedHalf { attempt: 4, seats: [SeatId(0)].into(), is_withdrawn: true });
         let it = Witness { half, sealed: [MEMBER].into(), failovers: 2, ..it };
-        check("witness_full", Field::Witness(Some(it)));
+        in_ctrl("witness_full", |record| record.witness = Some(it.into()));
     }
 
     #[test]
     fn survivor_first_keeps_its_stored_format() {
-        check("survivor_first", Field::SurvivorFirst(Nonce("n-1".into())));
-        check("skipped_save", Field::SkippedSave(SkippedSave { inc: 3, revision: 54 }));
+        in_seat("survivor_first", |record| record.survivor_first = Some(Nonce("n-1".into())));
+        in_seat("skipped_save", |record| {
+            record.skipped_save = Some(SkippedSave { inc: 3, revision: 54 })
+        });
         for (upload, name) in UPLOADS {
             let it = LocalSalvage {
                 instance: Instance("i-1".into()),
                 manifest: crate::example::manifest(7),
                 upload,
             };
-            check(&format!("local_{name}"), Field::Local(Some(it)));
+            in_ctrl(&format!("local_{name}"), |record| record.local = Some(it.into()));
         }
     }
 
     #[test]
     fn listings_keep_their_stored_format() {
         let it = Listing { instance: Instance("i-1".into()), scope: None };
-        check("listed_excluded", Field::Listing(it.clone()));
+        in_seat("listed_excluded", |record| record.listed = Some(it.clone()));
         let scope = Some("123456789012/eu-central-1".into());
-        check("listed", Field::Listing(Listing { scope, ..it }));
+        in_seat("listed", |record| record.listed = Some(Listing { scope, ..it }));
     }
 
     #[test]
     fn volumes_keep_their_stored_format() {
         let it = VolumeRecord { cluster: "5e1f".into(), signed_off: None, log: None };
-        check("volume_claimed", Field::Volume(it.clone()));
+        in_seat("volume_claimed", |record| record.volume = Some(it.clone().into()));
         let summary = LogSummary {
             last_term: 2,
             last_index: 9,
@@ -428,7 +376,7 @@ mod tests {
         };
         let log = LeftLog { inc: 3, instance: Instance("i-1".into()), summary, is_covered: true };
         let it = VolumeRecord { signed_off: Some(Nonce("n-1".into())), log: Some(log), ..it };
-        check("volume_signed_off", Field::Volume(it));
+        in_seat("volume_signed_off", |record| record.volume = Some(it.into()));
     }
 
     #[test]
@@ -441,11 +389,13 @@ mod tests {
             forced: 9,
             forced_with: None,
         };
-        check("origin_minimal", Field::Origin(it.clone()));
+        in_seat("origin_minimal", |record| record.origin = Some(it.clone()));
         let it = RecordedOrigin { digest: Some(DIGEST), ..it };
-        check("origin_full", Field::Origin(it.clone()));
+        in_seat("origin_full", |record| record.origin = Some(it.clone()));
         let forced_with = Some(EtcdVersion(3, 5, 16));
-        check("origin_forced_with", Field::Origin(RecordedOrigin { forced_with, ..it }));
+        in_seat("origin_forced_with", |record| {
+            record.origin = Some(RecordedOrigin { forced_with, ..it })
+        });
     }
 
     #[test]
@@ -471,10 +421,10 @@ mod tests {
             data,
             saved: None,
         };
-        check("diverged_minimal", Field::Diverged(Some(it.clone())));
+        in_seat("diverged_minimal", |record| record.diverged = Some(it.clone().into()));
         it.data.cause = Cause::OtherLog;
         it.saved = Some((4, None));
-        check("diverged_unsaved", Field::Diverged(Some(it.clone())));
+        in_seat("diverged_unsaved", |record| record.diverged = Some(it.clone().into()));
         it.data = DivergedData {
             cause: Cause::Forced,
             origin: Some(DIGEST),
@@ -483,13 +433,13 @@ mod tests {
             ..it.data
         };
         it.saved = Some((4, Some("inc/3/snap/m.json".into())));
-        check("diverged_full", Field::Diverged(Some(it.clone())));
+        in_seat("diverged_full", |record| record.diverged = Some(it.clone().into()));
         it.data.cause = Cause::Copied;
         it.data.directory = Some(OtherDataDir::new("/var/lib/restored".into(), true));
-        check("diverged_elsewhere", Field::Diverged(Some(it.clone())));
+        in_seat("diverged_elsewhere", |record| record.diverged = Some(it.clone().into()));
         it.data.missing = it.data.directory.take().map(|it| it.path);
-        check("diverged_missing", Field::Diverged(Some(it.clone())));
+        in_seat("diverged_missing", |record| record.diverged = Some(it.clone().into()));
         it.data.samples = LogSamples::new([(5, 77)].into(), 9);
-        check("diverged_sampled", Field::Diverged(Some(it)));
+        in_seat("diverged_sampled", |record| record.diverged = Some(it.into()));
     }
 }

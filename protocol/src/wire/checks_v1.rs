@@ -1,7 +1,5 @@
-//! The format of the field `checks` of a vote. Older agents ignore it and write none. One that can't be read counts as
-//! none, and leaves the vote valid.
+//! The format of the field `checks` of a vote.
 
-use super::vote_v1::{added_field, with_field};
 use crate::{
     checks::{CheckReport, FailedCheck, Fault, NodeKeys, RestoreTest, SavedSnapshot},
     cluster::SeatId,
@@ -13,12 +11,11 @@ use alloc::{
     vec::Vec,
 };
 use serde::{Deserialize, Serialize};
-
-const FIELD: &str = "checks";
+use serde_json::Value;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct ChecksV1 {
+pub(super) struct ChecksV1 {
     #[serde(skip_serializing_if = "Option::is_none")]
     regular: Option<SnapshotV1>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,9 +76,7 @@ struct FailureV1 {
     why: String,
 }
 
-/// Adds a report to an encoded vote, unless that would make the vote too large to be read.
-pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
-    let report = report.clone();
+pub(super) fn encode(report: CheckReport) -> ChecksV1 {
     let snapshot = |SavedSnapshot { key, base, applied, taken, began }| SnapshotV1 {
         key,
         base,
@@ -95,7 +90,7 @@ pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
         since,
         why,
     };
-    let stored = ChecksV1 {
+    ChecksV1 {
         regular: report.regular.map(snapshot),
         latest: report.latest.map(snapshot),
         tested: report.tested.map(|it| TestV1 {
@@ -118,13 +113,11 @@ pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
         failed_node: report.failed_node.map(failure),
         unreached: report.unreached.map(|all| all.into_iter().map(|it| it.0).collect()),
         silence: report.silence,
-    };
-    with_field(vote, FIELD, &stored)
+    }
 }
 
-/// The report in an encoded vote.
-pub fn parse_checks(vote: &[u8]) -> Option<CheckReport> {
-    let stored: ChecksV1 = added_field(vote, FIELD)?;
+pub(super) fn read(stored: &Value) -> Option<CheckReport> {
+    let stored = ChecksV1::deserialize(stored).ok()?;
     let snapshot = |SnapshotV1 { key, base, applied, taken, began }| SavedSnapshot {
         key,
         base,
@@ -168,14 +161,8 @@ pub fn parse_checks(vote: &[u8]) -> Option<CheckReport> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        limits::VOTE_BYTES,
-        vote::Health,
-        wire::{encode_vote, parse_vote},
-    };
-    use serde_json::Value;
 
-    const STORED: &str = r#"{"checks":{
+    const STORED: &str = r#"{
         "regular":{"key":"inc/1/snap/a.json","base":"inc/1/data/a.pack","applied":9,"taken":70},
         "latest":{"key":"inc/1/snap/b.json","base":"inc/1/data/b.db","applied":10,"taken":71},
         "tested":{"at":72,"node":"etcd1","took_ms":900,"key":"inc/1/snap/a.json","only_verified":"full",
@@ -184,18 +171,11 @@ mod tests {
         "failed_look":{"fault":"unreadable","base":"inc/1/data/b.db","since":73,"why":"denied"},
         "failed_test":{"fault":"unable","since":74,"why":"no etcdutl"},"rehearsed":75,
         "ready":true,"signers":[3],"looked":true,"unreached":[2],
-        "failed_node":{"fault":"unready","since":76,"why":"no room"}}}"#;
+        "failed_node":{"fault":"unready","since":76,"why":"no room"}}"#;
 
     #[test]
-    fn a_report_keeps_its_format_and_leaves_the_vote_as_it_is() {
-        let report = parse_checks(STORED.as_bytes()).expect("it is valid");
-        let vote = encode_vote(&crate::example::vote(SeatId(0), Health::Healthy));
-        let both = with_checks(vote.clone(), &report);
-        let field = |bytes| serde_json::from_slice::<Value>(bytes).expect("JSON")[FIELD].clone();
-        assert_eq!(field(&both), field(STORED.as_bytes()));
-        assert_eq!(parse_vote(&both), parse_vote(&vote));
-        assert_eq!((parse_checks(&vote), parse_checks(br#"{"checks":7}"#)), (None, None));
-        let keys = NodeKeys::new(Vec::new(), alloc::vec![u32::MAX; VOTE_BYTES]);
-        assert_eq!(with_checks(vote.clone(), &CheckReport { keys, ..report }), vote);
+    fn a_report_keeps_its_format() {
+        let stored: Value = serde_json::from_str(STORED).expect("JSON");
+        assert_eq!(serde_json::json!(encode(read(&stored).expect("it is valid"))), stored);
     }
 }

@@ -5,7 +5,7 @@
 //! Layout 4 is either with `witness`. Releases up to 0.3.0 refuse it.
 
 use super::{
-    WireError,
+    WireError, attributes_v1,
     fields::{Fields, Node, parse_row_of},
     parts_v1, predecessor_v1, row,
 };
@@ -23,7 +23,7 @@ use alloc::{boxed::Box, format, string::String, vec::Vec};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-pub(super) const LAYOUT: u64 = 1;
+const LAYOUT: u64 = 1;
 const LAYOUT_WITH_PACE: u64 = 3;
 pub(super) const LAYOUT_WITH_WITNESS: u64 = 4;
 
@@ -84,6 +84,12 @@ struct CtrlV1<'a> {
     approved: Vec<ApprovalV1>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     adopted: Vec<AdoptionV1<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    confirmed: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    witness: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    local: Option<Value>,
     op_id: &'a str,
 }
 
@@ -194,7 +200,11 @@ struct OperationV1<'a> {
 /// All attributes of `ctrl`.
 pub fn encode_ctrl(ctrl: &ClusterRecord) -> Map<String, Value> {
     row(&CtrlV1 {
-        layout: if ctrl.pace == AgentPace::Fast { LAYOUT } else { LAYOUT_WITH_PACE },
+        layout: match (&ctrl.witness, ctrl.pace) {
+            (Some(_), _) => LAYOUT_WITH_WITNESS,
+            (None, AgentPace::Fast) => LAYOUT,
+            (None, AgentPace::Slow(_) | AgentPace::Waking(_)) => LAYOUT_WITH_PACE,
+        },
         v: ctrl.version,
         uid: &ctrl.uid,
         inc: ctrl.inc,
@@ -234,6 +244,9 @@ pub fn encode_ctrl(ctrl: &ClusterRecord) -> Map<String, Value> {
         asked: ctrl.asked.as_deref().map(question),
         approved: ctrl.approved.iter().map(approval).collect(),
         adopted: ctrl.adopted.iter().map(adoption).collect(),
+        confirmed: ctrl.confirmed.as_deref().map(attributes_v1::confirmation),
+        witness: ctrl.witness.as_deref().map(attributes_v1::witness),
+        local: ctrl.local.as_deref().map(attributes_v1::local),
         op_id: &ctrl.op_id,
     })
 }
@@ -296,6 +309,9 @@ fn read(at: &Fields<'_>) -> Result<ClusterRecord, WireError> {
         asked: at.get("asked").optional(read_question)?,
         adopted: at.get("adopted").optional(adoptions)?.unwrap_or_default(),
         approved: at.get("approved").optional(|all| all.list(read_approval))?.unwrap_or_default(),
+        confirmed: at.get("confirmed").optional(attributes_v1::read_confirmation)?.map(Box::new),
+        witness: at.get("witness").optional(attributes_v1::read_witness)?.map(Box::new),
+        local: at.get("local").optional(attributes_v1::read_local)?.map(Box::new),
         op_id: at.get("op_id").text()?,
     })
 }

@@ -91,6 +91,11 @@ impl<'a> Fields<'a> {
 }
 
 impl<'a> Node<'a> {
+    /// The field's value, unread.
+    pub(super) const fn value(&self) -> Option<&'a Value> {
+        self.value
+    }
+
     /// An error about this field. `problem` continues the sentence after the field's name.
     pub(super) fn wrong(&self, problem: impl Display) -> WireError {
         match self.path.as_str() {

@@ -24,6 +24,7 @@ mod ctrl_v1;
 mod fields;
 pub mod lock_move;
 mod lock_v1;
+mod log_v1;
 mod manifest_v1;
 mod names;
 mod pack_v2;
@@ -34,13 +35,10 @@ mod registry_v1;
 mod save_v1;
 mod sentences;
 mod slot_v1;
-mod stores_v1;
 mod table;
 mod vote_v1;
 
 use alloc::{borrow::Cow, string::String, vec::Vec};
-pub use attributes_v1::parse_added;
-pub use checks_v1::{parse_checks, with_checks};
 pub use cluster_v1::{ClusterFile, encode_cluster, is_later_cluster, parse_cluster};
 use core::fmt;
 pub use ctrl_v1::{encode_ctrl, parse_ctrl};
@@ -59,9 +57,8 @@ pub use save_v1::{encode_save, parse_save};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 pub use slot_v1::{encode_slot, parse_slot};
-pub use stores_v1::{parse_stores, with_stores};
 pub use table::{InMemoryTable, guard_holds};
-pub use vote_v1::{encode_vote, parse_vote};
+pub use vote_v1::{StoredVote, encode_vote, parse_vote};
 
 /// Why stored data was refused: a sentence that names the record and the field.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -45,8 +45,12 @@ pub fn changed(change: &Change, op_id: &str) -> WireChange {
         }
     };
     let remove = before.keys().filter(|name| !after.contains_key(*name)).cloned().collect();
-    let mut set: Map<String, Value> =
-        after.into_iter().filter(|(name, value)| before.get(name) != Some(value)).collect();
+    // The stored layout may be lower than `before` implies, so it is written with the attributes that it depends on.
+    let has_new_layout = ["pace", "witness"].iter().any(|it| before.get(*it) != after.get(*it));
+    let is_written = |(name, value): &(String, Value)| {
+        before.get(name) != Some(value) || (name == "layout" && has_new_layout)
+    };
+    let mut set: Map<String, Value> = after.into_iter().filter(is_written).collect();
     set.insert("op_id".to_owned(), Value::String(op_id.to_owned()));
     WireChange {
         row: row_name(change.record.row()),

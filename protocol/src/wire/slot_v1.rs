@@ -3,20 +3,19 @@
 //! record that arrived in between.
 
 use super::{
-    WireError,
+    WireError, attributes_v1,
     fields::{Fields, Node, parse_row_of},
+    log_v1::{LogV1, log, read_log},
     parts_v1, row,
 };
 use crate::{
-    cluster::{Instance, MemberId, Nonce},
-    observation::{
-        EntryId, LogSummary, LogTerms, MemberHost, MemberLocation, MemberProgress, OperatorStop,
-    },
+    cluster::{Instance, Nonce},
+    observation::{EntryId, MemberHost, MemberLocation, MemberProgress, OperatorStop},
     registry::{
         Attestation, Evidence, Fence, Owner, RestoreReport, Salvage, SeatRecord, StartReport,
     },
 };
-use alloc::{format, string::String, vec::Vec};
+use alloc::{boxed::Box, format, string::String};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -43,6 +42,18 @@ struct SlotV1<'a> {
     stopped: Option<StoppedV1<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reached: Option<ReachedV1>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origin: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diverged: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    survivor_first: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped_save: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    listed: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    volume: Option<Value>,
     op_id: &'a str,
 }
 
@@ -94,21 +105,6 @@ struct FenceV1<'a> {
 struct EntryV1 {
     term: u64,
     index: u64,
-}
-
-#[derive(Serialize)]
-pub(super) struct LogV1 {
-    last_term: u64,
-    last_index: u64,
-    commit: u64,
-    in_force: Vec<String>,
-    configs: Vec<Vec<String>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    places: Vec<u64>,
-    #[serde(skip_serializing_if = "core::ops::Not::not")]
-    settled: bool,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    terms: Vec<(u64, u64)>,
 }
 
 #[derive(Serialize)]
@@ -169,6 +165,12 @@ pub fn encode_slot(slot: &SeatRecord) -> Map<String, Value> {
             member_id: format!("{}", reached.member_id),
             index: reached.index,
         }),
+        origin: slot.origin.as_ref().map(attributes_v1::origin),
+        diverged: slot.diverged.as_deref().map(attributes_v1::diverged),
+        survivor_first: slot.survivor_first.as_ref().map(attributes_v1::survivor_first),
+        skipped_save: slot.skipped_save.as_ref().map(attributes_v1::skipped_save),
+        listed: slot.listed.as_ref().map(attributes_v1::listing),
+        volume: slot.volume.as_deref().map(attributes_v1::volume),
         op_id: &slot.op_id,
     })
 }
@@ -212,6 +214,12 @@ fn read(at: &Fields<'_>) -> Result<SeatRecord, WireError> {
             let (member_id, index) = (at.get("member_id").member_id()?, at.get("index").number()?);
             Ok(MemberProgress { member_id, index })
         })?,
+        origin: at.get("origin").optional(attributes_v1::read_origin)?,
+        diverged: at.get("diverged").optional(attributes_v1::read_diverged)?.map(Box::new),
+        survivor_first: at.get("survivor_first").optional(attributes_v1::read_survivor_first)?,
+        skipped_save: at.get("skipped_save").optional(attributes_v1::read_skipped_save)?,
+        listed: at.get("listed").optional(attributes_v1::read_listing)?,
+        volume: at.get("volume").optional(attributes_v1::read_volume)?.map(Box::new),
         op_id: at.get("op_id").text()?,
     })
 }
@@ -308,56 +316,6 @@ fn read_fence(node: &Node<'_>) -> Result<Fence, WireError> {
             Ok(EntryId { term: at.get("term").number()?, index: at.get("index").number()? })
         })?,
     })
-}
-
-pub(super) fn log(log: &LogSummary) -> LogV1 {
-    let ids = |config: &Vec<MemberId>| config.iter().map(|id| format!("{id}")).collect();
-    LogV1 {
-        last_term: log.last_term,
-        last_index: log.last_index,
-        commit: log.commit,
-        in_force: ids(&log.in_force),
-        configs: log.configs.iter().map(ids).collect(),
-        places: log.config_indexes.clone(),
-        settled: log.settled,
-        terms: log.terms.0.clone(),
-    }
-}
-
-pub(super) fn read_log(node: &Node<'_>) -> Result<LogSummary, WireError> {
-    let at = node.map()?;
-    Ok(LogSummary {
-        last_term: at.get("last_term").number()?,
-        last_index: at.get("last_index").number()?,
-        commit: at.get("commit").number()?,
-        // empty for a learner that has not received any entry yet
-        in_force: at.get("in_force").list(Node::member_id)?,
-        configs: at.get("configs").list(read_config)?,
-        // missing in records of earlier versions
-        config_indexes: at
-            .get("places")
-            .optional(|node| node.list(Node::number))?
-            .unwrap_or_default(),
-        settled: at.get("settled").optional(Node::flag)?.unwrap_or(false),
-        terms: at
-            .get("terms")
-            .optional(|node| node.list(read_term).map(LogTerms))?
-            .unwrap_or_default(),
-    })
-}
-
-/// The index where a term begins, and the term.
-fn read_term(node: &Node<'_>) -> Result<(u64, u64), WireError> {
-    match node.list(Node::number)?.as_slice() {
-        [from, term] => Ok((*from, *term)),
-        _ => Err(node.wrong("is not an index and a term")),
-    }
-}
-
-/// The voters of a configuration. An empty list is refused, because no fence could block it.
-fn read_config(node: &Node<'_>) -> Result<Vec<MemberId>, WireError> {
-    let voters = node.list(Node::member_id)?;
-    if voters.is_empty() { Err(node.wrong("holds no voter")) } else { Ok(voters) }
 }
 
 fn restore(restored: &RestoreReport) -> RestoreV1 {

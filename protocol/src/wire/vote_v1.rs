@@ -3,22 +3,53 @@
 
 use super::{
     WireError,
+    checks_v1::{self, ChecksV1},
     fields::{Node, parse_file},
-    file,
+    row,
 };
 use crate::{
+    checks::CheckReport,
     cluster::{Instance, Nonce},
     limits::{BECAUSE_MAX, ETCD_ERROR_MAX, VOTE_BYTES},
     manifest::Doubt,
     time::Span,
     version::InstalledVersions,
-    vote::{Health, Vote},
+    vote::{Health, StoreAccess, Vote},
 };
-use alloc::{format, string::String, vec::Vec};
-use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Map, Value};
+use alloc::{
+    format,
+    string::{String, ToString as _},
+    vec::Vec,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 const VERSION: u64 = 1;
+
+/// A vote with the two reports that are stored in it. A report that can't be read counts as none, and leaves the vote
+/// valid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredVote {
+    /// The vote.
+    pub vote: Vote,
+    /// The results of the agent's checks.
+    pub checks: Option<CheckReport>,
+    /// What the agent tells operators. The agent defines this format.
+    pub report: Option<Value>,
+}
+
+impl From<Vote> for StoredVote {
+    fn from(vote: Vote) -> Self {
+        Self { vote, checks: None, report: None }
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct StoresV1 {
+    bucket: String,
+    table: String,
+    allows_not_atomic: bool,
+}
 
 #[derive(Serialize)]
 struct VoteV1<'a> {
@@ -45,7 +76,7 @@ struct VoteV1<'a> {
     etcdutl_version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     etcd_error: Option<&'a str>,
-    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    /// Version 0.5.0 moves the lock table only if all votes have this.
     follows_lock: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     learner_applied: Option<u64>,
@@ -53,11 +84,22 @@ struct VoteV1<'a> {
     calm_ms: Option<u64>,
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     allows_early: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stores: Option<StoresV1>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    checks: Option<ChecksV1>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    report: Option<&'a Value>,
 }
 
-/// The stored form of a vote.
-pub fn encode_vote(vote: &Vote) -> Vec<u8> {
-    file(&VoteV1 {
+/// The bytes of a vote. With long reports they may exceed [`VOTE_BYTES`], and then no agent reads them.
+pub fn encode_vote(StoredVote { vote, checks, report }: &StoredVote) -> Vec<u8> {
+    let stores = |StoreAccess { bucket, table, allows_not_atomic }| StoresV1 {
+        bucket,
+        table,
+        allows_not_atomic,
+    };
+    let fields = row(&VoteV1 {
         v: VERSION,
         slot: vote.seat_id.0,
         instance: &vote.instance.0,
@@ -74,24 +116,15 @@ pub fn encode_vote(vote: &Vote) -> Vec<u8> {
         etcd_version: vote.versions.etcd.map(|version| format!("{version}")),
         etcdutl_version: vote.versions.etcdutl.map(|version| format!("{version}")),
         etcd_error: vote.etcd_error.as_deref().map(|text| beginning(text, ETCD_ERROR_MAX)),
-        follows_lock: vote.follows_lock,
+        follows_lock: true,
         learner_applied: vote.learner_applied,
         calm_ms: vote.calm.map(|poll| poll.0),
         allows_early: vote.allows_early,
-    })
-}
-
-/// Adds a field to an encoded vote, unless that would make the vote too large to be read.
-pub(super) fn with_field(vote: Vec<u8>, name: &str, content: &impl Serialize) -> Vec<u8> {
-    let Ok(mut fields) = serde_json::from_slice::<Map<String, Value>>(&vote) else { return vote };
-    fields.insert(name.into(), super::row(content).into());
-    serde_json::to_vec(&fields).ok().filter(|both| both.len() <= VOTE_BYTES).unwrap_or(vote)
-}
-
-/// Reads a field that [`with_field`] has added.
-pub(super) fn added_field<T: DeserializeOwned>(vote: &[u8], name: &str) -> Option<T> {
-    let mut fields: Map<String, Value> = serde_json::from_slice(vote).ok()?;
-    serde_json::from_value(fields.remove(name)?).ok()
+        stores: vote.stores.clone().map(stores),
+        checks: checks.clone().map(checks_v1::encode),
+        report: report.as_ref(),
+    });
+    Value::Object(fields).to_string().into_bytes()
 }
 
 /// The beginning of a text that may be too long for a vote, because it quotes a user's setting or etcd's log.
@@ -103,9 +136,9 @@ fn beginning(text: &str, bytes: usize) -> &str {
 ///
 /// # Errors
 /// A sentence that names the field that is missing or wrong.
-pub fn parse_vote(bytes: &[u8]) -> Result<Vote, WireError> {
+pub fn parse_vote(bytes: &[u8]) -> Result<StoredVote, WireError> {
     parse_file("vote", (bytes, VOTE_BYTES), VERSION..=VERSION, |at| {
-        Ok(Vote {
+        let vote = Vote {
             seat_id: at.get("slot").slot()?,
             instance: Instance(at.get("instance").text()?),
             nonce: Nonce(at.get("nonce").text()?),
@@ -124,12 +157,21 @@ pub fn parse_vote(bytes: &[u8]) -> Result<Vote, WireError> {
                 etcdutl: at.get("etcdutl_version").etcd_version()?,
             },
             etcd_error: at.get("etcd_error").optional(Node::text)?,
-            follows_lock: at.get("follows_lock").optional(Node::flag)?.unwrap_or(false),
+            stores: at.get("stores").value().map(read_stores),
             learner_applied: at.get("learner_applied").optional(Node::number)?,
             calm: at.get("calm_ms").optional(Node::number)?.map(Span),
             allows_early: at.get("allows_early").optional(Node::flag)?.unwrap_or(false),
-        })
+        };
+        let checks = at.get("checks").value().and_then(checks_v1::read);
+        Ok(StoredVote { vote, checks, report: at.get("report").value().cloned() })
     })
+}
+
+/// Endpoints that can't be read count as empty, because only an older agent's vote may lack the field.
+fn read_stores(stored: &Value) -> StoreAccess {
+    let StoresV1 { bucket, table, allows_not_atomic } =
+        StoresV1::deserialize(stored).unwrap_or_default();
+    StoreAccess { bucket, table, allows_not_atomic }
 }
 
 #[cfg(test)]
@@ -146,7 +188,18 @@ mod tests {
             etcd_error: Some(long.clone()),
             ..crate::example::vote(SeatId(0), Health::Stopped)
         };
-        let read = parse_vote(&encode_vote(&vote)).expect("others read it");
+        let read = parse_vote(&encode_vote(&vote.into())).expect("others read it").vote;
         assert!(read.conflict.is_some_and(|text| long.starts_with(&text) && text.len() > 1000));
+    }
+
+    #[test]
+    fn a_bad_part_leaves_the_vote_valid() {
+        let stored = StoredVote::from(crate::example::vote(SeatId(0), Health::Healthy));
+        for part in ["stores", "checks", "report"] {
+            let mut fields: Value = serde_json::from_slice(&encode_vote(&stored)).expect("JSON");
+            fields[part] = 7.into();
+            let read = parse_vote(fields.to_string().as_bytes()).expect(part);
+            assert_eq!((&read.vote, read.checks), (&stored.vote, None), "{part}");
+        }
     }
 }

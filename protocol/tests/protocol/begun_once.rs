@@ -6,7 +6,7 @@
 use protocol::{
     cluster::{ClusterId, Instance, Member, MemberId, Nonce, SeatId},
     coordinator::{
-        Coordinator, Policy,
+        CheckPolicy, Coordinator, Policy,
         model::{HASTY, TurnInput},
     },
     example::seats,
@@ -31,16 +31,23 @@ fn ran(member_id: u64) -> MemberHost {
 }
 
 /// The agent of seat a, before it has read anything.
-pub(crate) fn new_agent(bootstrap: bool) -> Coordinator {
-    let policy = Policy::new(HASTY, seats(&["a", "b", "c"]), bootstrap);
+pub(crate) fn new_agent(bootstrap: bool, checks: Option<CheckPolicy>) -> Coordinator {
+    let policy = Policy { checks, ..Policy::new(HASTY, seats(&["a", "b", "c"]), bootstrap) };
     let (instance, nonce) = (Instance("a1".into()), Nonce("a1-1".into()));
-    let me = Identity { instance, nonce, name: "a".into(), boot_id: "b1".into(), location: None };
+    let me = Identity {
+        instance,
+        nonce,
+        name: "a".into(),
+        boot_id: "b1".into(),
+        location: None,
+        signed_off: None,
+    };
     Coordinator::new(policy, me)
 }
 
 /// The agent of seat a, after it has read the cluster's uid.
 fn agent() -> Coordinator {
-    let mut core = new_agent(false);
+    let mut core = new_agent(false, None);
     let failed = || Failure { kind: FailureKind::Unavailable, text: "not now".into() };
     core.begin_turn(&TurnInput { timers: HASTY, seed: 0, votes: &[], expired_lease: None });
     let nothing = look(Process::Stopped, None, None);
@@ -93,7 +100,6 @@ pub(crate) fn records(ctrl: ClusterRecord, ran: Option<MemberHost>) -> Outcome {
     let mine = SeatRecord { gen_: 1, owner: Some(owner), ran, ..SeatRecord::default() };
     Outcome::Records(
         Records { ctrl: Some(ctrl), seats: vec![(SeatId(0), mine)], ..Records::default() }.into(),
-        Default::default(),
     )
 }
 
@@ -110,7 +116,7 @@ fn turn(core: &mut Coordinator, records: Outcome, look: NodeObservation) -> Vec<
     let asked = effects.iter().map(|requested| &requested.effect).filter(|effect| {
         let of_seat = |change: &Change| matches!(change.record.row(), Row::Seat(_));
         effect.lane() == Lane::Machine
-            || matches!(effect, Effect::Table(TableEffect::Write { change, .. }) if of_seat(change))
+            || matches!(effect, Effect::Table(TableEffect::Write(change)) if of_seat(change))
     });
     asked.map(Effect::name).collect()
 }
@@ -177,7 +183,7 @@ fn an_adopted_member_does_not_start_anew_when_its_disk_is_lost() {
 #[test]
 fn no_cluster_is_created_if_the_data_can_not_be_read() {
     for bootstrap in [false, true] {
-        let mut core = new_agent(bootstrap);
+        let mut core = new_agent(bootstrap, None);
         let seen = look(Process::Stopped, None, None);
         let log = LogState::Unreadable("its log is elsewhere".into());
         let data = MemberData { log, ..(*seen.data).clone() }.into();
@@ -191,7 +197,7 @@ fn no_cluster_is_created_if_the_data_can_not_be_read() {
         let creates = |requested: &RequestedEffect| {
             matches!(
                 requested.effect,
-                Effect::Table(TableEffect::Write { .. } | TableEffect::CreateCluster(_))
+                Effect::Table(TableEffect::Write(_) | TableEffect::CreateCluster(_))
             )
         };
         assert!(!turn.effects.iter().any(creates), "{:?}", turn.effects);

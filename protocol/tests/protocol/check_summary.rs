@@ -5,7 +5,7 @@
 use crate::begun_once::{look, members, new_agent, records};
 use protocol::{
     checks::NodeKeys,
-    coordinator::model::NOW,
+    coordinator::{CheckPolicy, model::NOW},
     example::seats,
     observation::Process,
     registry::{ClusterRecord, Phase},
@@ -21,7 +21,8 @@ fn no_time_is_given_for_the_next_test_until_the_votes_were_read() {
             members: members(&[0, 1, 2]),
             ..ClusterRecord::new("u".into(), seats(&["a", "b", "c"]))
         };
-        let mut core = new_agent(false).with_checks(interval, NodeKeys::default());
+        let checks = CheckPolicy { interval, keys: NodeKeys::default(), of_node: true };
+        let mut core = new_agent(false, Some(checks));
         core.read_and_decide(None, records(ctrl, None), look(Process::Stopped, None, None));
         let summary = core.check_summary(NOW).expect("it has read the records");
         assert_eq!((summary.due, summary.is_due_unknown), (None, is_unknown));

@@ -6,7 +6,7 @@ use protocol::{
     example,
     observation::{LogState, MemberData, MemberHost},
     provenance::{Origin, Provenance},
-    registry::{AddedFields, ClusterRecord, Records, SeatRecord},
+    registry::{ClusterRecord, Records, SeatRecord},
 };
 
 #[test]
@@ -22,8 +22,7 @@ fn an_interrupted_swap_explains_only_a_log_without_requests() {
         seats: vec![(SeatId(0), SeatRecord { ran: Some(ran), ..SeatRecord::default() })],
         ..Records::default()
     };
-    let added = AddedFields::default();
-    let history = SeatHistory::new(&records, &added, "a").expect("the seat");
+    let history = SeatHistory::new(&records, "a").expect("the seat");
     let log = LogState::Present { cluster_id, member_id };
     let data = MemberData { log, swap: Some("plan".into()), ..MemberData::empty(None) };
     for origin in [Origin::Pending, Origin::Unknown, Origin::Known(Digest::of(b"request"))] {

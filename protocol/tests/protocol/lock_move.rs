@@ -22,7 +22,8 @@ fn refusal(change: impl FnOnce(&mut ClusterRecord, &mut Vote)) -> Option<MoveRef
         members,
         ..ClusterRecord::new("u".into(), vec![seat])
     };
-    let earlier = Vote { seat_id, seq: 7, follows_lock: true, ..records::minimal_vote() };
+    let earlier =
+        Vote { seat_id, seq: 7, stores: Some(Default::default()), ..records::minimal_vote() };
     let owner =
         records::full_slot().owner.map(|owner| Owner { nonce: earlier.nonce.clone(), ..owner });
     let seats = vec![(seat_id, SeatRecord { owner, ..SeatRecord::default() })];
@@ -51,7 +52,7 @@ fn no_agent_is_left_behind() {
     assert_eq!(refusal(|_, vote| vote.seq = 7), silent);
     assert_eq!(refusal(|_, vote| vote.nonce = Nonce("not the owner's".into())), silent);
     let too_old = Some(MoveRefusal::AgentTooOld("a".into()));
-    assert_eq!(refusal(|_, vote| vote.follows_lock = false), too_old);
+    assert_eq!(refusal(|_, vote| vote.stores = None), too_old);
     let removed =
         |ctrl: &mut ClusterRecord, vote: &mut Vote| (ctrl.members, vote.seq) = (Vec::new(), 7);
     assert_eq!(refusal(removed), None);

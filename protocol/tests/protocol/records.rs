@@ -85,19 +85,14 @@ pub(crate) fn full_vote() -> Vote {
         revision: 4_242,
         manifest: Some(text("inc/1/snap/x.json")),
         doubt: Some(Doubt::Differs),
-        follows_lock: false,
+        stores: None,
         ..protocol::example::vote(SeatId(8), Health::NoQuorum)
     }
 }
 
 /// A vote with as few fields as possible.
 pub(crate) fn minimal_vote() -> Vote {
-    Vote {
-        seq: 0,
-        inc: 0,
-        follows_lock: false,
-        ..protocol::example::vote(SeatId(0), Health::Unknown)
-    }
+    Vote { seq: 0, inc: 0, stores: None, ..protocol::example::vote(SeatId(0), Health::Unknown) }
 }
 
 /// A manifest with all fields.
@@ -380,6 +375,7 @@ pub(crate) fn full_slot() -> SeatRecord {
         stopped: Some(OperatorStop { boot_id: text("0b7c") }),
         reached: Some(MemberProgress { member_id: MemberId(0x8e9e_05c5_2164_694d), index: 5_001 }),
         op_id: text("op-9"),
+        ..SeatRecord::default()
     }
 }
 

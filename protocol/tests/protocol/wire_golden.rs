@@ -43,6 +43,24 @@ fn file<T: PartialEq + Debug>(
     assert!(stored.starts_with(head.as_bytes()) && stored.ends_with(b"}\n"), "{name}");
 }
 
+/// A vote without reports, as the releases up to 0.4.0 wrote it. They left out `follows_lock` at first.
+fn vote_file(name: &str, vote: &Vote) {
+    let path: PathBuf = [env!("CARGO_MANIFEST_DIR"), "tests", "golden", name].iter().collect();
+    let (stored, vote) = (fs::read(path).expect(name), vote.clone().into());
+    let [mut fields, written] = [&stored, &wire::encode_vote(&vote)]
+        .map(|bytes| serde_json::from_slice::<Value>(bytes).expect(name));
+    fields["follows_lock"] = true.into();
+    assert_eq!((wire::parse_vote(&stored), written), (Ok(vote), fields), "{name}");
+}
+
+#[test]
+fn a_vote_of_0_5_0_is_written_again_byte_for_byte() {
+    let stored = include_bytes!("../golden/vote_v1_reports.json");
+    let read = wire::parse_vote(stored).expect("it is valid");
+    assert!(read.vote.stores.is_some() && read.checks.is_some() && read.report.is_some());
+    assert_eq!(String::from_utf8_lossy(&wire::encode_vote(&read)), String::from_utf8_lossy(stored));
+}
+
 /// Compares attributes without their order, because the lock table keeps none.
 fn row<T: PartialEq + Debug>(
     name: &str,
@@ -95,14 +113,14 @@ fn fenced_without_terms() -> SeatRecord {
 
 #[test]
 fn files() {
-    file("vote_v1_full.json", &records::full_vote(), wire::encode_vote, wire::parse_vote);
-    file("vote_v1_minimal.json", &records::minimal_vote(), wire::encode_vote, wire::parse_vote);
+    vote_file("vote_v1_full.json", &records::full_vote());
+    vote_file("vote_v1_minimal.json", &records::minimal_vote());
     let conflict = Some("etcd.service sets --listen-client-urls".to_owned());
     let conflicting = Vote { conflict, ..records::minimal_vote() };
-    file("vote_v1_conflict.json", &conflicting, wire::encode_vote, wire::parse_vote);
+    vote_file("vote_v1_conflict.json", &conflicting);
     let full = Some("/var/lib/etcd has 12 MB free, and 171 MB are needed".to_owned());
     let short = Vote { full, ..records::minimal_vote() };
-    file("vote_v1_disk_full.json", &short, wire::encode_vote, wire::parse_vote);
+    vote_file("vote_v1_disk_full.json", &short);
     file(
         "manifest_v1_full.json",
         &records::full_manifest(),
@@ -240,7 +258,7 @@ fn versions_of_etcd() {
     };
     let vote =
         Vote { versions, etcd_error: Some("invalid downgrade".into()), ..records::minimal_vote() };
-    file("vote_v1_versions.json", &vote, wire::encode_vote, wire::parse_vote);
+    vote_file("vote_v1_versions.json", &vote);
     let min_etcd = Some(EtcdVersion(3, 7, 0));
     let manifest = Manifest { min_etcd, ..records::minimal_manifest() };
     file("manifest_v1_min_etcd.json", &manifest, wire::encode_manifest, wire::parse_manifest);
@@ -268,12 +286,12 @@ fn the_address_of_the_lock_table() {
     ] {
         file(name, &cluster, wire::encode_cluster, wire::parse_cluster);
     }
-    let vote = Vote { follows_lock: true, ..records::minimal_vote() };
-    file("vote_v1_follows_lock.json", &vote, wire::encode_vote, wire::parse_vote);
+    let vote = records::minimal_vote();
+    vote_file("vote_v1_follows_lock.json", &vote);
     let early = Vote { allows_early: true, ..vote.clone() };
-    file("vote_v1_early.json", &early, wire::encode_vote, wire::parse_vote);
+    vote_file("vote_v1_early.json", &early);
     let vote = Vote { learner_applied: Some(41), ..vote };
-    file("vote_v1_learner.json", &vote, wire::encode_vote, wire::parse_vote);
+    vote_file("vote_v1_learner.json", &vote);
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn all_that_restored_data_depends_on_changes_the_digest_of_a_draft() {
 #[test]
 fn a_calm_vote_and_a_prepared_content_are_read_as_written() {
     let vote = Vote { calm: Some(POLL), ..records::minimal_vote() };
-    assert_eq!(parse_vote(&encode_vote(&vote)), Ok(vote));
+    assert_eq!(parse_vote(&encode_vote(&vote.clone().into())), Ok(vote.into()));
     let mut seat = records::full_slot();
     seat.restore.iter_mut().for_each(|report| report.content = Some(report.plan));
     assert_eq!(parse_slot(&encode_slot(&seat)), Ok(seat));

@@ -60,9 +60,9 @@ fn subjects() -> Vec<Subject> {
         subject(
             "vote",
             "v",
-            value(&wire::encode_vote(&records::full_vote())),
-            value(&wire::encode_vote(&records::minimal_vote())),
-            |bytes| wire::parse_vote(bytes).map(|record| value(&wire::encode_vote(&record))),
+            vote(&records::full_vote().into()),
+            vote(&records::minimal_vote().into()),
+            |bytes| wire::parse_vote(bytes).map(|record| vote(&record)),
         ),
         subject(
             "manifest",
@@ -385,4 +385,11 @@ fn no_change_makes_a_reader_panic() {
         }
         assert!(accepted > 0, "{}: some mutations only change a text", subject.name);
     }
+}
+
+/// A vote without `follows_lock`, which is written but never read.
+fn vote(stored: &wire::StoredVote) -> Value {
+    let mut fields = map(&wire::encode_vote(stored));
+    fields.remove("follows_lock");
+    fields.into()
 }

@@ -21,7 +21,6 @@ pub mod html;
 pub mod scenarios;
 pub mod rig;
 pub mod hosts;
-mod compat;
 
 pub use sim_stores::{
     cloud_server, link, object_files, object_server, object_store, outside, policy, relay, stores,

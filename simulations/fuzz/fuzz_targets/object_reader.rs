@@ -6,7 +6,7 @@ use libfuzzer_sys::fuzz_target;
 use protocol::wire;
 
 fuzz_target!(|data: &[u8]| {
-    if let Ok(vote) = wire::parse_vote(data) {
+    if let Ok(vote) = wire::parse_vote(data).map(|it| it.vote.into()) {
         assert_eq!(wire::parse_vote(&wire::encode_vote(&vote)), Ok(vote));
     }
     if let Ok(plan) = wire::parse_plan(data) {

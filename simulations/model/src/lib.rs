@@ -11,4 +11,3 @@ pub mod simulate;
 pub mod explore;
 #[cfg(debug_assertions)]
 pub mod mutation_gate;
-mod compat;

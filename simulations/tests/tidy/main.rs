@@ -1,7 +1,5 @@
 //! The house rules, as tests. Each failure says the cure.
 
-mod compat;
-mod effects;
 mod imports;
 
 use agent::cli::etcdadm;

@@ -214,7 +214,8 @@ impl BucketView<'_> {
         let plan =
             ctrl.plan.as_ref().and_then(|pin| parse_plan(&read(&keys.under(&pin.key))?).ok());
         let seats = (0..SLOTS_MAX).filter_map(|seat_id| u8::try_from(seat_id).ok()).map(SeatId);
-        let votes = seats.filter_map(|seat_id| parse_vote(&read(&keys.vote(seat_id))?).ok());
+        let votes =
+            seats.filter_map(|seat_id| Some(parse_vote(&read(&keys.vote(seat_id))?).ok()?.vote));
         let votes = Vec::from_iter(votes.map(Arc::new));
         let Some(records) = world.history.records() else { return };
         let Ok(pruning) = Pruning::decide(listing, records, plan.as_ref(), &votes, now, &POLICY)

@@ -11,7 +11,11 @@ use super::{
 };
 use agent::{
     adapters::{aws, dynamodb::DynamoTable, s3::S3Store},
-    driver::{NodeConfig, Ports, lock::Locks, run::Agent},
+    driver::{
+        NodeConfig, Ports,
+        lock::Locks,
+        run::{Agent, AgentParts},
+    },
     ports::{
         chunk_source::ChunkSource,
         clock::Clock,
@@ -112,8 +116,15 @@ impl Host {
             name: self.name.clone(),
             boot_id: String::new(),
             location: None,
+            signed_off: None,
         };
-        let agent = Agent::new(self.policy(seats), identity, ports, self.node_config(instance));
+        let agent = Agent::new(
+            self.policy(seats),
+            identity,
+            ports,
+            self.node_config(instance),
+            AgentParts::default(),
+        );
         let (_ask, asked) = mpsc::channel(1);
         let (_stop, stopped) = oneshot::channel();
         tokio::select! {

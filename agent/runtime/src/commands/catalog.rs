@@ -2,7 +2,7 @@
 
 use super::{
     names::{self, SnapshotName},
-    stores::{failed, read_records, read_table, store_problem, succeeded},
+    stores::{failed, read_records, store_problem, succeeded},
 };
 use crate::{
     driver::{Executor, perform, snapshot::temporary_file::DownloadedSnapshot},
@@ -11,7 +11,7 @@ use crate::{
 use futures_util::future::BoxFuture;
 use protocol::{
     manifest::Manifest,
-    registry::{AddedFields, ClusterRecord, Records, RestoreSource},
+    registry::{ClusterRecord, Records, RestoreSource},
     snapshot_checks, source,
     turn::{DataEffect, Effect, Outcome},
     version::EtcdVersion,
@@ -57,16 +57,15 @@ pub struct SnapshotCatalog {
     /// The cluster record, as it was when the catalog was opened.
     pub ctrl: ClusterRecord,
     pub(super) records: Arc<Records>,
-    pub(super) added: Arc<AddedFields>,
     notices: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
 impl SnapshotCatalog {
     /// The snapshots of the cluster `uid`; `None` if the lock table has no record of it.
     pub async fn open(executor: Executor, uid: String) -> Result<Option<Self>, Problem> {
-        let (records, added) = read_table(&executor, &uid).await?;
+        let records = read_records(&executor, &uid).await?;
         let notices = Arc::new(|text: &str| tracing::info!("{text}"));
-        Ok(records.ctrl.clone().map(|ctrl| Self { executor, uid, records, added, ctrl, notices }))
+        Ok(records.ctrl.clone().map(|ctrl| Self { executor, uid, records, ctrl, notices }))
     }
 
     /// Sends remarks for the operator to this function instead of the log.
@@ -98,7 +97,7 @@ impl SnapshotCatalog {
     pub(super) fn without_records(executor: Executor, uid: String) -> Self {
         let ctrl = ClusterRecord { opened: true, ..ClusterRecord::new(uid.clone(), Vec::new()) };
         let notices = Arc::new(|text: &str| tracing::info!("{text}"));
-        Self { executor, uid, records: Arc::default(), added: Arc::default(), ctrl, notices }
+        Self { executor, uid, records: Arc::default(), ctrl, notices }
     }
 
     /// Like [`Self::find`], but `latest` and an age pass over snapshots with missing objects. In a replicated bucket
@@ -147,7 +146,7 @@ impl SnapshotCatalog {
 
     /// Reads the records again.
     pub(super) async fn reload(&mut self) -> Result<(), Problem> {
-        (self.records, self.added) = read_table(&self.executor, &self.uid).await?;
+        self.records = read_records(&self.executor, &self.uid).await?;
         let ctrl = self.records.ctrl.clone();
         self.ctrl = ctrl.ok_or_else(|| {
             Problem::new(
@@ -161,7 +160,7 @@ impl SnapshotCatalog {
 
     /// Whether the cluster record has changed since it was read. Renewals of the lease don't count.
     pub(super) async fn has_changed(&self) -> Result<bool, Problem> {
-        let now = read_records(&self.executor, self.uid.clone()).await?;
+        let now = read_records(&self.executor, &self.uid).await?;
         Ok(now.ctrl.as_ref().map(|ctrl| ctrl.version) != Some(self.ctrl.version))
     }
 

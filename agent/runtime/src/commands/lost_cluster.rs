@@ -81,7 +81,7 @@ impl LastVotes<'_> {
         for it in &self.listed {
             let object = ports.store.get(&it.key, VOTE_BYTES).await.ok().flatten();
             let vote = object.and_then(|it| parse_vote(&it.bytes).ok());
-            last = last.max((vote.map_or(0, |it| it.revision), it.age));
+            last = last.max((vote.map_or(0, |it| it.vote.revision), it.age));
         }
         let (revision, age) = last;
         let when = age

@@ -38,7 +38,6 @@ const KUBERNETES: &str = "the snapshot holds Kubernetes objects. The new control
 
 /// What the operator asks for, and this node's settings.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct NewClusterRequest {
     /// A local file, or `s3://BUCKET/PREFIX`.
     pub from: String,
@@ -275,7 +274,7 @@ impl<'a> Founder<'a> {
         let record =
             change::genesis_from(&ClusterRecord::new(uid.clone(), seats.clone()), &plan, &pin);
         let what = "writing the cluster record";
-        if call(TableEffect::write(record).into(), what).await?
+        if call(TableEffect::Write(record).into(), what).await?
             != Outcome::Written(WriteOutcome::Applied)
         {
             return Err(unknown(what));

@@ -1,7 +1,5 @@
 //! Finds a cluster, and reads its records, votes and plans for a command.
 
-#[allow(deprecated)]
-pub use crate::compat::{unexpected, unless_failed, write_with};
 use crate::{
     driver::{Executor, perform, store_failed},
     exit::{Code, Problem},
@@ -11,7 +9,7 @@ use protocol::{
     cluster::Digest,
     limits::PLAN_BYTES,
     plan::Plan,
-    registry::{AddedFields, Change, ClusterRecord, FieldChange, ObjectRef, Records, WriteOutcome},
+    registry::{Change, ClusterRecord, ObjectRef, Records, WriteOutcome},
     turn::{DataEffect, Effect, Failure, FailureKind, Outcome, TableEffect},
     vote::Vote,
     wire::{Keys, parse_plan},
@@ -23,35 +21,22 @@ pub async fn read_cluster_record(
     executor: &Executor,
     uid: String,
 ) -> Result<Option<ClusterRecord>, Problem> {
-    Ok(read_records(executor, uid).await?.ctrl.clone())
+    Ok(read_records(executor, &uid).await?.ctrl.clone())
 }
 
 /// All records of `uid`.
-pub async fn read_records(executor: &Executor, uid: String) -> Result<Arc<Records>, Problem> {
-    Ok(read_table(executor, &uid).await?.0)
-}
-
-/// The same with the added attributes.
-pub async fn read_table(
-    executor: &Executor,
-    uid: &str,
-) -> Result<(Arc<Records>, Arc<AddedFields>), Problem> {
+pub async fn read_records(executor: &Executor, uid: &str) -> Result<Arc<Records>, Problem> {
     let cluster = perform::EffectContext { uid: Some(uid.into()), seat_id: None };
     let read = executor.perform(&cluster, &TableEffect::ReadRecords.into()).await;
     let read = succeeded(unless_unreadable(read)?, "reading the table")?;
-    let Outcome::Records(records, added) = read else { return Err(wrong_outcome(&read)) };
-    Ok((records, added))
+    let Outcome::Records(records) = read else { return Err(wrong_outcome(&read)) };
+    Ok(records)
 }
 
 /// Makes a conditional write. Returns whether it is known to be applied.
-pub async fn write_record(
-    executor: &Executor,
-    uid: &str,
-    change: Change,
-    field: Option<FieldChange>,
-) -> Result<bool, Problem> {
+pub async fn write_record(executor: &Executor, uid: &str, change: Change) -> Result<bool, Problem> {
     let cluster = perform::EffectContext { uid: Some(uid.into()), seat_id: None };
-    let write = TableEffect::write_with(change, field).into();
+    let write = TableEffect::Write(change).into();
     let written = executor.perform(&cluster, &write).await;
     Ok(succeeded(written, "writing the table")? == Outcome::Written(WriteOutcome::Applied))
 }

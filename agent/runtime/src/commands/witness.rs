@@ -1,7 +1,7 @@
 //! The commands that write the record of witness mode. [`protocol::witness`] and [`protocol::away`] decide what to
 //! write, or refuse.
 
-use super::stores::{read_table, read_votes, write_record};
+use super::stores::{read_records, read_votes, write_record};
 use crate::{
     driver::Executor,
     exit::{Code, Problem},
@@ -9,7 +9,7 @@ use crate::{
 use protocol::{
     away,
     observation::{Identity, TableState},
-    registry::{Change, ClusterRecord, FieldChange},
+    registry::{Change, ClusterRecord},
     witness,
 };
 
@@ -18,12 +18,16 @@ const TRIES: usize = 5;
 
 /// One of these commands.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum WitnessCommand<'a> {
-    /// `witness on`, with the values of `--prefer` and `--shrink`.
-    On(&'a [String], bool),
-    /// The same with `--same-store`.
-    OnSameStore(&'a [String], bool),
+    /// `witness on`.
+    On {
+        /// `--prefer`.
+        prefer: &'a [String],
+        /// `--shrink`.
+        shrinks: bool,
+        /// `--same-store`.
+        same_store: bool,
+    },
     /// `witness off`.
     Off,
     /// `away` on this node.
@@ -42,33 +46,31 @@ impl WitnessCommand<'_> {
         executor: &Executor,
         uid: &str,
         reached: TableState,
-    ) -> Result<(ClusterRecord, Change, FieldChange), Problem> {
-        let (records, added) = read_table(executor, uid).await?;
+    ) -> Result<(ClusterRecord, Change), Problem> {
+        let records = read_records(executor, uid).await?;
         let Some(ctrl) = records.ctrl.as_ref().filter(|it| !it.reached().is_behind(reached)) else {
             let text = "the lock table has lost the cluster's record, or is an older copy";
             return Err(Problem::new(Code::Refused, text).next("requorum status"));
         };
         let decided = match self {
-            Self::On(prefer, shrinks) | Self::OnSameStore(prefer, shrinks) => {
-                read_votes(executor, uid).await?;
-                let (reports, locks) = (executor.reports.lock(), &executor.ports.registry);
+            Self::On { prefer, shrinks, same_store } => {
+                let votes = read_votes(executor, uid).await?;
+                let reported = votes.iter().filter_map(|it| Some((it.seat_id, it.stores.clone()?)));
+                let locks = &executor.ports.registry;
                 let (lock, own) = (locks.address(uid).kind, locks.access());
-                let is_confirmed = matches!(self, Self::OnSameStore(..));
-                // The agents that report checks are those that know witness mode.
-                let supports = |id| reports.read_checks.contains_key(&id);
-                witness::enable(ctrl, &added, prefer, shrinks, supports).and_then(|write| {
-                    witness::check_stores(ctrl, lock, &own, &reports.read_stores, is_confirmed)
+                witness::enable(ctrl, prefer, shrinks).and_then(|write| {
+                    witness::check_stores(ctrl, lock, &own, &reported.collect(), same_store)
                         .map(|()| write)
                 })
             }
-            Self::Off => witness::disable(ctrl, &added),
-            Self::Away(me) => away::announce(ctrl, &records, &added, me),
-            Self::Cancel(name) => away::withdraw(ctrl, &added, name),
+            Self::Off => witness::disable(ctrl),
+            Self::Away(me) => away::announce(ctrl, &records, me),
+            Self::Cancel(name) => away::withdraw(ctrl, name),
         };
-        let (change, field) = decided.map_err(|why| {
+        let change = decided.map_err(|why| {
             Problem::new(Code::Refused, why.text).because(why.code.name()).next("requorum status")
         })?;
-        Ok((ctrl.clone(), change, field))
+        Ok((ctrl.clone(), change))
     }
 
     /// Makes that write, and returns the cluster record before it.
@@ -82,8 +84,8 @@ impl WitnessCommand<'_> {
         reached: TableState,
     ) -> Result<ClusterRecord, Problem> {
         for _ in 0..TRIES {
-            let (ctrl, change, field) = self.plan(executor, uid, reached).await?;
-            if write_record(executor, uid, change, Some(field)).await? {
+            let (ctrl, change) = self.plan(executor, uid, reached).await?;
+            if write_record(executor, uid, change).await? {
                 return Ok(ctrl);
             }
         }

@@ -24,16 +24,22 @@ const LINK_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a test may take. It gets little of a busy machine, and 8 GB take hours at the lowest rate of a download.
 const TEST_TIMEOUT: Duration = Duration::from_hours(4);
 
-#[derive(Default)]
 pub(super) struct Checker {
     /// `None` in an observer.
-    pub(super) rehearser: Option<Arc<dyn Rehearser>>,
-    pub(super) node_checks: Option<Arc<dyn NodeChecks>>,
+    rehearser: Option<Arc<dyn Rehearser>>,
+    node_checks: Option<Arc<dyn NodeChecks>>,
     running: Vec<(Check, AbortHandle)>,
     tasks: JoinSet<CheckResult>,
 }
 
 impl Checker {
+    pub(super) fn new(
+        rehearser: Option<Arc<dyn Rehearser>>,
+        node_checks: Option<Arc<dyn NodeChecks>>,
+    ) -> Self {
+        Self { rehearser, node_checks, running: Vec::new(), tasks: JoinSet::new() }
+    }
+
     pub(super) fn follow<'a>(
         &mut self,
         wanted: impl Iterator<Item = &'a Check> + Clone,

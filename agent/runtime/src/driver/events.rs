@@ -60,7 +60,10 @@ pub(super) fn of_check(check: &Check, result: &CheckResult) -> Option<String> {
         CheckResult::Passed if check.kind() == CheckKind::Verify => {
             Some(format!("has verified {key}"))
         }
-        CheckResult::Passed | _ => {
+        CheckResult::Passed
+        | CheckResult::Ready(..)
+        | CheckResult::Listed(..)
+        | CheckResult::Links(..) => {
             check.is_test().then(|| format!("has tested a restore of {key}"))
         }
     }
@@ -68,7 +71,7 @@ pub(super) fn of_check(check: &Check, result: &CheckResult) -> Option<String> {
 
 /// The kind and text of the event that an effect is if it succeeds; `None` for routine.
 pub(super) fn of_effect(effect: &Effect, reason: &Reason) -> Option<(EventKind, String)> {
-    if let Effect::Table(TableEffect::Write { change, .. }) = effect {
+    if let Effect::Table(TableEffect::Write(change)) = effect {
         return of_write(change, reason);
     }
     if matches!(

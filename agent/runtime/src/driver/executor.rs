@@ -1,5 +1,6 @@
 //! The ports and settings with which effects are performed, and what one effect keeps for the next.
 
+use crate::report::node::NodeReport;
 use crate::{
     driver::{
         lock::Locks,
@@ -25,6 +26,7 @@ use agent_ports::{
 use protocol::{
     cluster::{ClusterId, Instance, SeatId},
     observation::ContentCheck,
+    vote::Vote,
 };
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use tokio::{sync::Mutex, task::JoinHandle};
@@ -115,7 +117,8 @@ pub(crate) struct PendingCheck {
 pub(crate) struct PublishedVote {
     pub(crate) key: String,
     pub(crate) etag: String,
-    pub(crate) bytes: Vec<u8>,
+    pub(crate) vote: Vote,
+    pub(crate) report: Option<NodeReport>,
 }
 
 impl Executor {

@@ -36,8 +36,3 @@ pub(crate) fn disk_failed(error: &io::Error, doing: &str) -> Failure {
     let kind = if full { FailureKind::NoSpace } else { FailureKind::Unavailable };
     Failure { kind, text: format!("{doing}: {error}") }
 }
-
-/// For the last arm of a match on effects. A test in `simulations/tests/tidy` shows that no effect gets there.
-pub(crate) fn unknown(effect: &impl std::fmt::Debug) -> Failure {
-    unavailable(format!("internal error: this agent can't perform {effect:?}"))
-}

@@ -27,7 +27,13 @@ fn vote_key(seat_id: u8) -> String {
 /// Contents that are no vote of seat 0 or 1, small and large.
 fn no_votes() -> [Vec<u8>; 5] {
     let lists = "[".repeat(VOTE_BYTES / 2) + &"]".repeat(VOTE_BYTES / 2);
-    [Vec::new(), b"hello".to_vec(), lists.into(), vec![b' '; 17 << 20], encode_vote(&vote(7))]
+    [
+        Vec::new(),
+        b"hello".to_vec(),
+        lists.into(),
+        vec![b' '; 17 << 20],
+        encode_vote(&vote(7).into()),
+    ]
 }
 
 #[tokio::test]
@@ -40,7 +46,7 @@ async fn an_agent_replaces_any_object_at_the_key_of_its_vote() {
         assert!(exchanged.is_ok(), "over {size} bytes: {exchanged:?}");
         assert!(fakes.reads() <= SLOTS_MAX + 1, "its version, and each vote once");
         let stored = fakes.object(&vote_key(0));
-        assert_eq!(parse_vote(&stored), Ok(vote(0)), "over {size} bytes");
+        assert_eq!(parse_vote(&stored), Ok(vote(0).into()), "over {size} bytes");
     }
 }
 
@@ -52,7 +58,7 @@ async fn an_agent_replaces_an_unreadable_object_at_the_key_of_its_vote() {
     fakes.make_unreadable(vote_key(0));
     let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0)), None).await;
     assert!(exchanged.is_ok(), "{exchanged:?}");
-    assert_eq!(parse_vote(&fakes.object(&vote_key(0))), Ok(vote(0)));
+    assert_eq!(parse_vote(&fakes.object(&vote_key(0))), Ok(vote(0).into()));
 }
 
 #[tokio::test]
@@ -60,7 +66,7 @@ async fn an_invalid_vote_is_reported_and_the_others_are_read() {
     for foreign in no_votes() {
         let fakes = FakePorts::new(1);
         fakes.put(vote_key(1), foreign);
-        fakes.put(vote_key(2), encode_vote(&vote(2)));
+        fakes.put(vote_key(2), encode_vote(&vote(2).into()));
         let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0)), None).await;
         let Ok(Outcome::Votes { read, unreadable, .. }) = exchanged else {
             panic!("the votes are not read: {exchanged:?}")
@@ -76,7 +82,7 @@ async fn an_invalid_vote_is_reported_and_the_others_are_read() {
 #[tokio::test]
 async fn an_unreadable_vote_is_reported_and_the_others_are_read() {
     let fakes = FakePorts::new(1);
-    fakes.put(vote_key(2), encode_vote(&vote(2)));
+    fakes.put(vote_key(2), encode_vote(&vote(2).into()));
     fakes.make_unreadable(vote_key(1));
     let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0)), None).await;
     let Ok(Outcome::Votes { read, unreadable, .. }) = exchanged else {
@@ -114,7 +120,7 @@ async fn a_failed_read_of_one_vote_does_not_fail_the_exchange() {
 #[tokio::test]
 async fn a_forbidden_vote_counts_as_missing_only_if_nobody_writes_it() {
     let fakes = FakePorts::new(1);
-    fakes.put(vote_key(0), encode_vote(&vote(0)));
+    fakes.put(vote_key(0), encode_vote(&vote(0).into()));
     fakes.make_unreadable(vote_key(0));
     assert_eq!(seats_by_result(&fakes).await, [vec![1], vec![], vec![0]]);
     // in this bucket each write takes a second

@@ -35,10 +35,10 @@ pub async fn decide_at_gate(
     if let Some(why) = facts.hold().filter(|_| may_hold && facts.held_for.is_none()) {
         hold_starts(machine, &why).await;
     }
-    if let (Verdict::RecordFirst(why, write), Table::Read(records, _)) = (&verdict, facts.table)
+    if let (Verdict::RecordFirst(why, write), Table::Read(records)) = (&verdict, facts.table)
         && let Some((stores, ctrl)) = stores.zip(records.ctrl.as_ref())
     {
-        return match stores.write(&ctrl.uid, &write.0, Some(&write.1)).await {
+        return match stores.write(&ctrl.uid, write).await {
             Ok(_) => StartDecision::Start(why.clone()),
             Err(failure) => StartDecision::Unknown(format!(
                 "this node's data has diverged, and that can't be recorded: {}",

@@ -4,7 +4,7 @@
 use crate::driver::{
     alarms::disarm,
     executor::{Executor, PendingCheck},
-    failures::{EffectResult, unavailable, unknown},
+    failures::{EffectResult, unavailable},
     peers,
 };
 use agent_ports::etcd::MemberEndpoint;
@@ -154,7 +154,6 @@ impl Executor {
             }
             MachineEffect::MoveAside { inc } => machine.move_aside(*inc).await?,
             MachineEffect::ReadLog => return Ok(Outcome::Log(machine.read_log().await?)),
-            _ => return Err(unknown(effect)),
         }
         Ok(Outcome::Ok)
     }
@@ -225,7 +224,6 @@ impl Executor {
             EtcdEffect::Disarm { alarms, same_as } => {
                 disarm(&**etcd, &endpoint, alarms, same_as).await.map(|()| Outcome::Ok)
             }
-            _ => Err(unknown(effect)),
         }
     }
 }

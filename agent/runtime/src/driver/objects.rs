@@ -5,7 +5,7 @@ use crate::{
         executor::{Executor, PublishedVote},
         failures::{EffectResult, bad, store_failed},
     },
-    report::node,
+    report::node::{self, NodeReport},
 };
 use agent_ports::object_store::{ListedObject, Object, PutOutcome, StoreError};
 use futures_util::future::join_all;
@@ -18,10 +18,7 @@ use protocol::{
     time::Span,
     turn::Outcome,
     vote::Vote,
-    wire::{
-        Keys, encode_plan, encode_vote, parse_checks, parse_plan, parse_stores, parse_vote,
-        with_checks, with_stores,
-    },
+    wire::{Keys, StoredVote, encode_plan, parse_plan, parse_vote},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -59,10 +56,8 @@ impl Executor {
         let keys = self.keys(uid);
         if let Some(vote) = vote {
             let report = self.reports.lock().own.clone();
-            let bytes = with_stores(encode_vote(vote), &self.ports.registry.access());
-            let bytes = checks.into_iter().fold(bytes, with_checks);
-            let bytes = report.into_iter().fold(bytes, node::attach);
-            self.publish(&keys.vote(vote.seat_id), bytes).await.map_err(store_failed)?;
+            let stored = StoredVote { checks: checks.cloned(), ..vote.clone().into() };
+            self.publish(&keys.vote(vote.seat_id), stored, report).await.map_err(store_failed)?;
         } else {
             self.explain_silence().await;
         }
@@ -97,21 +92,22 @@ impl Executor {
         Ok(Outcome::Votes { read, unreadable, failed, ages: self.ages_of_votes(), checks })
     }
 
-    /// Reads one vote, and keeps the report in it. `None` if there is no object.
+    /// Reads one vote, and keeps the reports in it. `None` if there is no object.
     async fn read_vote(&self, keys: &Keys, seat_id: SeatId) -> Result<Option<Vote>, VoteError> {
         let key = keys.vote(seat_id);
         let late =
             |_| VoteError::Failed(StoreError::Unavailable(format!("reading {key}: timed out")));
         let object = timeout(VOTE_TIMEOUT, self.poll_vote(&key)).await.map_err(late)??;
-        let (shared, bytes) = (&mut *self.reports.lock(), object.as_ref().map(|it| &*it.bytes));
+        let shared = &mut *self.reports.lock();
         shared.read.remove(&seat_id);
-        shared.read.extend(bytes.and_then(node::detach).map(|report| (seat_id, report)));
         shared.read_checks.remove(&seat_id);
-        shared.read_checks.extend(bytes.and_then(parse_checks).map(|report| (seat_id, report)));
-        shared.read_stores.remove(&seat_id);
-        shared.read_stores.extend(bytes.and_then(parse_stores).map(|access| (seat_id, access)));
-        parse_vote_of(seat_id, object.as_ref())
-            .map_err(|why| VoteError::Invalid(format!("{key}: {why}")))
+        let invalid = |why| VoteError::Invalid(format!("{key}: {why}"));
+        let Some(stored) = parse_vote_of(seat_id, object.as_ref()).map_err(invalid)? else {
+            return Ok(None);
+        };
+        shared.read.extend(NodeReport::of(&stored).map(|report| (seat_id, report)));
+        shared.read_checks.extend(stored.checks.map(|checks| (seat_id, checks)));
+        Ok(Some(stored.vote))
     }
 
     async fn poll_vote(&self, key: &str) -> Result<Option<Object>, VoteError> {
@@ -148,7 +144,13 @@ impl Executor {
 
     /// Replaces whatever is stored under the key of this agent's vote, whatever its size. The lock table
     /// gives the seat to this agent, and nobody relies on a vote alone.
-    async fn publish(&self, key: &str, bytes: Vec<u8>) -> Result<(), StoreError> {
+    async fn publish(
+        &self,
+        key: &str,
+        stored: StoredVote,
+        report: Option<NodeReport>,
+    ) -> Result<(), StoreError> {
+        let bytes = node::encode(stored.clone(), report.clone());
         let mut published = self.published_vote.lock().await;
         let mut etag = published.as_ref().map(|it| it.etag.clone());
         for last in [false, true] {
@@ -158,7 +160,8 @@ impl Executor {
             };
             match put {
                 Ok(PutOutcome::Done { etag }) => {
-                    *published = Some(PublishedVote { key: key.into(), etag, bytes });
+                    *published =
+                        Some(PublishedVote { key: key.into(), etag, vote: stored.vote, report });
                     return Ok(());
                 }
                 Ok(PutOutcome::Conflict) => {}
@@ -178,9 +181,10 @@ impl Executor {
     /// Attaches to this agent's last vote why it sends no new one. The agent may have lost its seat, so it replaces only what
     /// it has written itself. A failure shows in the reads that follow.
     async fn explain_silence(&self) {
-        let Some(report) = self.reports.lock().silence.take() else { return };
+        let Some(checks) = self.reports.lock().silence.take() else { return };
         let Some(last) = &mut *self.published_vote.lock().await else { return };
-        let bytes = with_checks(last.bytes.clone(), &report);
+        let stored = StoredVote { checks: Some(checks), ..last.vote.clone().into() };
+        let bytes = node::encode(stored, last.report.clone());
         let put = self.ports.store.put_if_match(&last.key, bytes, &last.etag).await;
         if let Ok(PutOutcome::Done { etag }) = put {
             last.etag = etag;
@@ -217,11 +221,11 @@ impl Executor {
 }
 
 /// Parses the vote that was read for the seat `seat_id`. `None` if there is no object.
-fn parse_vote_of(seat_id: SeatId, object: Option<&Object>) -> Result<Option<Vote>, String> {
+fn parse_vote_of(seat_id: SeatId, object: Option<&Object>) -> Result<Option<StoredVote>, String> {
     let Some(object) = object else { return Ok(None) };
-    let vote = parse_vote(&object.bytes).map_err(|error| error.to_string())?;
-    if vote.seat_id == seat_id {
-        return Ok(Some(vote));
+    let stored = parse_vote(&object.bytes).map_err(|error| error.to_string())?;
+    if stored.vote.seat_id == seat_id {
+        return Ok(Some(stored));
     }
-    Err(format!("it is the vote of another seat, {}", vote.seat_id))
+    Err(format!("it is the vote of another seat, {}", stored.vote.seat_id))
 }

@@ -3,11 +3,9 @@
 //! Each effect has a time limit. If it takes longer, the outcome is `Unavailable`, which means unknown:
 //! the coordinator observes again. Effects are idempotent, so performing one twice costs only time.
 
-#[allow(deprecated)]
-pub use crate::compat::perform;
 use crate::driver::{
     executor::Executor,
-    failures::{EffectResult, unavailable, unknown},
+    failures::{EffectResult, unavailable},
     snapshot::failure::{DataFailure, DataResult},
 };
 use protocol::{
@@ -91,13 +89,9 @@ impl Executor {
                 TableEffect::Discover => self.discover(context.uid.as_deref()).await,
                 TableEffect::CreateCluster(cluster) => self.create_cluster(cluster).await,
                 TableEffect::ReadRecords => {
-                    let (records, added) = self.read_table(uid).await?;
-                    Ok(Outcome::Records(records.into(), added.into()))
+                    Ok(Outcome::Records(self.read_table(uid).await?.into()))
                 }
-                TableEffect::Write { change, field } => {
-                    self.write(uid, change, field.as_ref()).await
-                }
-                _ => Err(unknown(effect)),
+                TableEffect::Write(change) => self.write(uid, change).await,
             },
             Effect::ReadVotes => self.exchange_votes(uid, None, None).await,
             Effect::ExchangeVotes(vote, checks) => {
@@ -109,7 +103,6 @@ impl Executor {
             Effect::Draft(effect) => self.work_on_draft(uid, effect).await.map_err(advised),
             Effect::Etcd(effect) => self.change_etcd(effect).await,
             Effect::ReadInstanceStates(machines) => self.ask_cloud(machines).await,
-            _ => Err(unknown(effect)),
         }
     }
 
@@ -153,7 +146,6 @@ impl Executor {
                 }
                 verified => verified?,
             },
-            _ => return Err(unknown(effect).into()),
         })
     }
 
@@ -166,7 +158,6 @@ impl Executor {
                 }
                 self.snapshots.discard(*keep).await
             }
-            _ => Err(unknown(effect).into()),
         }
     }
 
@@ -184,7 +175,7 @@ impl Executor {
 
 /// The first cluster record is written under a uid that the agent does not have yet.
 fn uid_of(effect: &Effect) -> Option<&str> {
-    let Effect::Table(TableEffect::Write { change, .. }) = effect else { return None };
+    let Effect::Table(TableEffect::Write(change)) = effect else { return None };
     match &*change.record {
         RecordChange::Ctrl { after, .. } => Some(&after.uid),
         RecordChange::Seat { .. } | RecordChange::Save { .. } => None,

@@ -82,7 +82,7 @@ mod tests {
     }
 
     async fn written(executor: &Executor, change: &Change) -> String {
-        executor.write("uid", change, None).await.expect_err("there is no table").text
+        executor.write("uid", change).await.expect_err("there is no table").text
     }
 
     fn under_kubeadm(ports: &std::sync::Arc<FakePorts>) -> Executor {

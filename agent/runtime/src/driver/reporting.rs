@@ -17,7 +17,6 @@ use protocol::{
     coordinator::{ClusterStatus, Outlook},
     reason::Reason,
     time::{Moment, Span},
-    witness::StoreAccess,
 };
 use std::{
     collections::BTreeMap,
@@ -38,8 +37,6 @@ pub(crate) struct ReportState {
     pub(crate) read: BTreeMap<SeatId, NodeReport>,
     /// The same for the checks of the backups.
     pub(crate) read_checks: BTreeMap<SeatId, CheckReport>,
-    /// How each seat's agent reaches the stores.
-    pub(crate) read_stores: BTreeMap<SeatId, StoreAccess>,
     /// What the coordinator has not been told yet about this node's keys and rehearsals.
     pub(crate) check_inputs: Vec<CheckInput>,
     /// The state of the checks in the last view.

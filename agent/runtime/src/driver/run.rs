@@ -23,8 +23,8 @@ use crate::{
 use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser, watchdog::Watchdog};
 use protocol::{
     checks::{Check, CheckInput, CheckKind, CheckResult},
-    cluster::{Nonce, SeatId},
-    coordinator::{BackupState, ClusterStatus, Coordinator, Outlook, PodSettings, Policy},
+    cluster::SeatId,
+    coordinator::{BackupState, ClusterStatus, Coordinator, Outlook, Policy},
     observation::Identity,
     reason::{Reason, ReasonCode},
     registry::WriteOutcome,
@@ -50,6 +50,21 @@ struct EffectAnswer {
     asked: Moment,
     outcome: Outcome,
     is_start: bool,
+}
+
+/// What an agent uses besides its ports. A command that only observes needs none of it but `unit`.
+#[derive(Default)]
+pub struct AgentParts {
+    /// Notified after each turn.
+    pub watchdog: Option<Arc<dyn Watchdog>>,
+    /// Counts the requests to the stores, for the agent's report.
+    pub requests: Option<RequestCounter>,
+    /// The systemd unit of etcd, for the commands that `status` suggests.
+    pub unit: Option<String>,
+    /// Tests a restore.
+    pub rehearser: Option<Arc<dyn Rehearser>>,
+    /// Repeats those checks of `doctor` that a restore depends on.
+    pub node_checks: Option<Arc<dyn NodeChecks>>,
 }
 
 /// One agent: its coordinator, and the effects that run for it.
@@ -82,108 +97,44 @@ pub struct Agent {
     started: Moment,
     crashes: CrashCounter,
     checker: Checker,
-    /// The text of the last check's event, which is not repeated: for each check of the node, and for all of the snapshots.
+    /// The last event of each check of the node, and under `None` of the snapshots' checks, so that no event is repeated.
     checked: HashMap<Option<CheckKind>, Option<String>>,
 }
 
 impl Agent {
     /// An agent that has not observed anything yet.
-    pub fn new(policy: Policy, identity: Identity, ports: Ports, config: NodeConfig) -> Self {
-        let poll = policy.timers.poll;
-        let core = Coordinator::new(policy, identity.clone())
-            .allowing_not_atomic(ports.registry.allows_not_atomic);
-        let mut agent = Self::with(core, poll, identity, ports, config);
-        agent.executor.records_table_state = true;
-        agent
-    }
-
-    /// For commands on a machine where no agent runs: it reads, reports, and stores an operator's request,
-    /// but never acts on the cluster.
-    pub fn observer(policy: Policy, identity: Identity, ports: Ports, config: NodeConfig) -> Self {
-        let (poll, core) = (policy.timers.poll, Coordinator::observer(policy, identity.clone()));
-        Self { observes: true, ..Self::with(core, poll, identity, ports, config) }
-    }
-
-    fn with(
-        core: Coordinator,
-        poll: Span,
+    pub fn new(
+        policy: Policy,
         identity: Identity,
         ports: Ports,
         config: NodeConfig,
+        parts: AgentParts,
     ) -> Self {
-        let executor = Executor::new(ports, config);
+        let mut executor = Executor::new(ports, config);
+        executor.records_table_state = !policy.observes;
         Self {
             started: executor.ports.clock.now(),
-            core,
+            poll: policy.timers.poll,
+            observes: policy.observes,
+            core: Coordinator::new(policy, identity.clone()),
             executor,
             identity,
             reasons: Vec::new(),
             reporter: Reporter::default(),
-            poll,
-            observes: false,
             reply_senders: BTreeMap::new(),
             last_ticket: 0,
             reason_log: ReasonLog::default(),
             answers: mpsc::channel(64),
             effects: JoinSet::new(),
             cancellers: BTreeMap::new(),
-            watchdog: None,
-            requests: None,
-            unit: None,
+            watchdog: parts.watchdog,
+            requests: parts.requests.map(RequestWindow::new),
+            unit: parts.unit,
             crashes: CrashCounter::default(),
-            checker: Checker::default(),
+            checker: Checker::new(parts.rehearser, parts.node_checks),
             checked: HashMap::new(),
             backup: BackupState::default(),
         }
-    }
-
-    /// Notifies this watchdog after each turn.
-    pub fn with_watchdog(self, watchdog: Arc<dyn Watchdog>) -> Self {
-        Self { watchdog: Some(watchdog), ..self }
-    }
-
-    /// Reports the requests that this counter counts.
-    pub fn with_request_counter(self, counter: RequestCounter) -> Self {
-        Self { requests: Some(RequestWindow::new(counter)), ..self }
-    }
-
-    /// Names etcd's unit in the commands that it suggests.
-    pub fn with_unit(self, unit: Option<String>) -> Self {
-        Self { unit, ..self }
-    }
-
-    /// Checks the backups, and tests a restore at this interval unless it is zero. Without a rehearser it only reads what
-    /// other agents report.
-    pub fn with_checks(mut self, interval: Span, rehearser: Option<Arc<dyn Rehearser>>) -> Self {
-        self.checker.rehearser = rehearser;
-        let keys = self.executor.config.snapshot_keys.fingerprints();
-        Self { core: self.core.with_checks(interval, keys), ..self }
-    }
-
-    /// After [`Self::with_checks`], requires evidence that each node is ready for a restore. Without `node_checks` it only
-    /// reads what other agents report.
-    #[must_use]
-    pub fn with_readiness(mut self, node_checks: Option<Arc<dyn NodeChecks>>) -> Self {
-        self.checker.node_checks = node_checks;
-        Self { core: self.core.with_readiness(), ..self }
-    }
-
-    /// Sets whether it may have its member replaced early.
-    #[must_use]
-    pub fn with_early_replacement(self, is_on: bool) -> Self {
-        Self { core: self.core.with_early_replacement(is_on), ..self }
-    }
-
-    /// Sets whether it has `REQUORUM_RESTORE=survivor-first`.
-    #[must_use]
-    pub fn with_survivor_first(self, is_on: bool) -> Self {
-        Self { core: self.core.with_survivor_first(is_on), ..self }
-    }
-
-    /// Makes this the agent of a pod in a StatefulSet. `marker`: that of a sign-off on its volume.
-    #[must_use]
-    pub fn in_pod(self, settings: PodSettings, marker: Option<Nonce>) -> Self {
-        Self { core: self.core.in_pod(settings, marker), ..self }
     }
 
     /// An executor that shares this agent's reports and events.

@@ -88,7 +88,7 @@ impl StoppedNode {
         let effect_context = perform::EffectContext { uid: Some(self.uid.clone()), seat_id: None };
         let written = self
             .executor
-            .perform(&effect_context, &Effect::Table(TableEffect::write(change)))
+            .perform(&effect_context, &Effect::Table(TableEffect::Write(change)))
             .await;
         if written != Outcome::Written(WriteOutcome::Applied) {
             sleep(PAUSE).await;
@@ -178,7 +178,7 @@ mod tests {
             Arc::new(Locks::new(LockKind::DynamoDb, lossy.clone(), store, "p"));
         let (instance, nonce) = (ran().instance, Nonce("n".into()));
         let (name, boot_id) = ("a".into(), "b1".into());
-        let me = Identity { instance, nonce, name, boot_id, location: None };
+        let me = Identity { instance, nonce, name, boot_id, location: None, signed_off: None };
         (StoppedNode { executor, uid: "u".into(), me }, lossy)
     }
 
@@ -186,7 +186,7 @@ mod tests {
         let context = perform::EffectContext { uid: Some(node.uid.clone()), seat_id: None };
         let effect = Effect::Table(TableEffect::ReadRecords);
         let read = node.executor.perform(&context, &effect).await;
-        let Outcome::Records(records, _) = read else { return Err(format!("{read:?}")) };
+        let Outcome::Records(records) = read else { return Err(format!("{read:?}")) };
         Ok(records)
     }
 

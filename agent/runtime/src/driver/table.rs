@@ -12,11 +12,11 @@ use protocol::{
     limits::{CLUSTER_BYTES, PLAN_BYTES},
     lock::LockKind,
     observation::TableState,
-    registry::{AddedFields, Change, ClusterRecord, FieldChange, Records, Row},
+    registry::{Change, ClusterRecord, Records, Row},
     turn::{Failure, NewCluster, Outcome},
     wire::{
-        ClusterFile, Keys, changed, encode_cluster, is_later_cluster, is_record_of, parse_added,
-        parse_cluster, parse_records, row_name,
+        ClusterFile, Keys, changed, encode_cluster, is_later_cluster, is_record_of, parse_cluster,
+        parse_records, row_name,
     },
 };
 use std::cmp::Reverse;
@@ -163,11 +163,10 @@ impl Executor {
     }
 
     /// Reads all rows of the cluster.
-    pub async fn read_table(&self, uid: &str) -> Result<(Records, AddedFields), Failure> {
+    pub async fn read_table(&self, uid: &str) -> Result<Records, Failure> {
         let items = self.ports.registry.read(uid).await.map_err(store_failed)?;
         let rows = items.iter().map(|(row, attributes)| (row.as_str(), attributes));
-        let mut records = parse_records(rows.clone()).map_err(bad)?;
-        let added = parse_added(rows).map_err(bad)?;
+        let mut records = parse_records(rows).map_err(bad)?;
         if let Some(ctrl) = records.ctrl.as_ref().filter(|_| self.records_table_state) {
             self.record_table_state(ctrl).await?;
             self.ports.registry.update_copy(ctrl).await;
@@ -179,7 +178,7 @@ impl Executor {
         }
         records.is_one_object = self.ports.registry.address(uid).kind == LockKind::S3;
         self.unused_seats.lock().await.take_records(&records);
-        Ok((records, added))
+        Ok(records)
     }
 
     /// How far the bucket shows the lock table to have come. The bucket is searched once, and only if this
@@ -268,20 +267,11 @@ impl Executor {
         Err(Failure { text, ..failure })
     }
 
-    pub(super) async fn write(
-        &self,
-        uid: &str,
-        change: &Change,
-        field: Option<&FieldChange>,
-    ) -> EffectResult {
+    pub(super) async fn write(&self, uid: &str, change: &Change) -> EffectResult {
         self.check_not_rebuilt(uid, &change.record).await?;
         let op_id = uuid::Uuid::new_v4().to_string();
-        let written = self
-            .ports
-            .registry
-            .write(uid, changed(change, &op_id).with_field(field))
-            .await
-            .map_err(store_failed)?;
+        let written =
+            self.ports.registry.write(uid, changed(change, &op_id)).await.map_err(store_failed)?;
         Ok(Outcome::Written(written))
     }
 }

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// This node's bundle.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct BundleDocument {
     /// This node saves bundles.
     pub on: bool,

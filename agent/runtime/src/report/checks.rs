@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 /// The field `checks` of the status. Times are seconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ChecksDocument {
     /// The last test that an agent passed, or null.
     pub tested: Option<TestDocument>,
@@ -32,7 +31,6 @@ pub struct ChecksDocument {
 
 /// A test of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TestDocument {
     /// When it ended.
     pub at: u64,
@@ -48,7 +46,6 @@ pub struct TestDocument {
 
 /// A failed check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FailureDocument {
     /// The member on whose node it ran.
     pub node: String,

@@ -4,7 +4,6 @@ use serde::Serialize;
 
 /// An object of Kubernetes. Its texts are [escaped](super::keys::escaped).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct ObjectDocument {
     /// As `kubectl get -o name` prints it, such as `deployment.apps`.
     pub kind: String,
@@ -16,7 +15,6 @@ pub struct ObjectDocument {
 
 /// A deletion that no other one caused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct DeletionDocument {
     /// What was deleted.
     #[serde(flatten)]
@@ -35,7 +33,6 @@ pub struct DeletionDocument {
 
 /// Revisions whose changes could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct GapDocument {
     /// The first one.
     pub first: u64,
@@ -49,7 +46,6 @@ pub struct GapDocument {
 
 /// `requorum.kube-deleted/1`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct DeletedDocument {
     /// Always `requorum.kube-deleted/1`.
     pub schema: &'static str,
@@ -65,7 +61,6 @@ pub struct DeletedDocument {
 
 /// An object to write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct PlannedDocument {
     /// The object.
     #[serde(flatten)]
@@ -76,7 +71,6 @@ pub struct PlannedDocument {
 
 /// An object that is not written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct LeftOutDocument {
     /// The object.
     #[serde(flatten)]
@@ -89,7 +83,6 @@ pub struct LeftOutDocument {
 
 /// `requorum.kube-undelete/1`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct UndeleteDocument {
     /// Always `requorum.kube-undelete/1`.
     pub schema: &'static str,

@@ -1,7 +1,5 @@
 //! The report that an agent attaches to its vote, under the name `report`: its reasons, what it expects to happen,
 //! and facts about its node.
-//!
-//! Agents of the first release ignore it and write none. A report that can't be read counts as none.
 
 use super::{cost::RequestReport, progress::ProgressDocument, storage::StorageReport};
 use protocol::{
@@ -11,11 +9,9 @@ use protocol::{
     manifest::Manifest,
     reason::{Reason, ReasonCode},
     turn::Explanation,
+    wire::{StoredVote, encode_vote},
 };
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap as _};
-use serde_json::{Map, Value};
-
-const FIELD: &str = "report";
 
 /// What one agent reports. Times are seconds since 1970, by the stores' clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,8 +63,6 @@ pub struct Forecast {
     pub basis: String,
     /// What the agents do.
     pub next: NextDocument,
-    /// What an operator has to do for that. Only agents of earlier releases show it.
-    pub asks: Option<String>,
     /// The quorum has been lost for the whole confirmation time.
     pub is_lost_long: bool,
 }
@@ -120,7 +114,6 @@ impl From<&Reason> for ReasonDocument {
 
 /// A rule of the coordinator that acts or waits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RuleDocument {
     /// Its name.
     pub name: String,
@@ -192,37 +185,48 @@ pub struct DiskReport {
     pub old_kept: Option<String>,
 }
 
-/// Adds a report to an encoded vote. The vote must stay readable, so reasons are left out until it fits.
-pub(crate) fn attach(vote: Vec<u8>, mut report: NodeReport) -> Vec<u8> {
-    let Ok(mut fields) = serde_json::from_slice::<Map<String, Value>>(&vote) else { return vote };
-    let decided = report.decided.iter_mut().map(|decided| &mut decided.text);
-    let disk = report.disk.rehearsal_failure.iter_mut().chain(&mut report.disk.old_kept);
-    let reasons = report.reasons.iter_mut().map(|reason| &mut reason.text);
-    for text in reasons.chain(decided).chain(disk).chain(&mut report.storage.prune_failure) {
-        text.truncate(text.floor_char_boundary(BECAUSE_MAX));
-    }
+/// The bytes of a vote with this report. The vote must stay readable, so the report's reasons are left out until it
+/// fits, then the whole report, and then the checks.
+pub(crate) fn encode(mut stored: StoredVote, mut report: Option<NodeReport>) -> Vec<u8> {
+    report.iter_mut().for_each(NodeReport::shorten);
     loop {
-        fields.insert(FIELD.into(), serde_json::json!(report));
-        match serde_json::to_vec(&fields) {
-            Ok(both) if both.len() <= VOTE_BYTES => return both,
-            Ok(_) if report.reasons.pop().is_some() => {}
-            Ok(_) | Err(_) => return vote,
+        stored.report = report.as_ref().map(|it| serde_json::json!(it));
+        let bytes = encode_vote(&stored);
+        let is_final = bytes.len() <= VOTE_BYTES
+            || (report.as_mut().and_then(|it| it.reasons.pop()).is_none()
+                && report.take().is_none()
+                && stored.checks.take().is_none());
+        if is_final {
+            return bytes;
         }
     }
 }
 
-/// The report in an encoded vote.
-pub(crate) fn detach(vote: &[u8]) -> Option<NodeReport> {
-    let mut fields: Map<String, Value> = serde_json::from_slice(vote).ok()?;
-    serde_json::from_value(fields.remove(FIELD)?).ok()
+impl NodeReport {
+    fn shorten(&mut self) {
+        let decided = self.decided.iter_mut().map(|decided| &mut decided.text);
+        let disk = self.disk.rehearsal_failure.iter_mut().chain(&mut self.disk.old_kept);
+        let reasons = self.reasons.iter_mut().map(|reason| &mut reason.text);
+        for text in reasons.chain(decided).chain(disk).chain(&mut self.storage.prune_failure) {
+            text.truncate(text.floor_char_boundary(BECAUSE_MAX));
+        }
+    }
+
+    /// The report in a vote, unless it can't be read.
+    pub(crate) fn of(stored: &StoredVote) -> Option<Self> {
+        Self::deserialize(stored.report.as_ref()?).ok()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::wire::parse_vote;
+    use protocol::{cluster::SeatId, example, vote::Health, wire::parse_vote};
+    use serde_json::{Value, json};
 
-    const VOTE: &[u8] = include_bytes!("../../../../protocol/tests/golden/vote_v1_full.json");
+    fn vote() -> StoredVote {
+        example::vote(SeatId(0), Health::Healthy).into()
+    }
 
     #[test]
     fn a_vote_stays_the_same_whatever_its_report_says() {
@@ -234,11 +238,23 @@ mod tests {
         let long = reason(&"\u{0}é".repeat(100_000));
         for (reasons, kept) in [(vec![reason("short")], 1..=1), (vec![long; 50], 1..=10)] {
             let report = NodeReport { written: 7, reasons, ..NodeReport::default() };
-            let both = attach(VOTE.to_vec(), report);
-            assert_eq!(parse_vote(&both), parse_vote(VOTE));
-            assert!(kept.contains(&detach(&both).expect("a report").reasons.len()));
+            let read = parse_vote(&encode(vote(), Some(report))).expect("others read it");
+            assert_eq!(read.vote, vote().vote);
+            assert!(kept.contains(&NodeReport::of(&read).expect("a report").reasons.len()));
         }
-        assert_eq!(detach(VOTE), None, "an agent of the first release wrote it");
-        assert_eq!(detach(br#"{"report":{"written":"soon"}}"#), None);
+        let report = Some(json!({ "written": "soon" }));
+        assert_eq!(NodeReport::of(&StoredVote { report, ..vote() }), None);
+    }
+
+    #[test]
+    fn checks_that_do_not_fit_are_left_out() {
+        let mut fields: Value = serde_json::from_slice(&encode_vote(&vote())).expect("JSON");
+        let keys = vec![u32::MAX; VOTE_BYTES / 11 - 60];
+        fields["checks"] =
+            json!({ "identities": keys, "recipients": [], "rehearsed": 0, "tests_since": 0 });
+        let mut stored = parse_vote(fields.to_string().as_bytes()).expect("it just fits");
+        assert!(stored.checks.is_some());
+        stored.vote.conflict = Some("x".repeat(BECAUSE_MAX));
+        assert_eq!(parse_vote(&encode(stored.clone(), None)), Ok(stored.vote.into()));
     }
 }

@@ -109,8 +109,7 @@ mod tests {
     #[test]
     fn no_machine_is_given_up_before_the_members_were_asked() {
         let gives_up = |is_pending| {
-            let mut found = ProbeFindings::default();
-            found.is_pending = is_pending;
+            let found = ProbeFindings { is_pending, ..ProbeFindings::default() };
             let actions = two_machines_off().with_probes(&found).actions;
             let mut conditions = actions.iter().flat_map(|it| &it.precondition);
             conditions.any(|it| it.kind == PreconditionKind::MachineGone.name())

@@ -17,7 +17,6 @@ const MEASURED_MS: u64 = 5_000;
 /// The field `promise` of the status. It holds only while no action is asked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct PromiseDocument {
     /// By when clients are served, in seconds since 1970; null unless that is promised.
     pub served_by: Option<u64>,
@@ -44,7 +43,6 @@ impl PromiseDocument {
             Promise::ServesWithin(time) => Self { served_by: by(time), ..Self::default() },
             Promise::WholeWithin(time) => Self { whole_by: by(time), ..Self::default() },
             Promise::Undecided(why) => Self { undecided: Some(why), ..Self::default() },
-            _ => Self { undecided: Some("this agent can't tell".into()), ..Self::default() },
         }
     }
 

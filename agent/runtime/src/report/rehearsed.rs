@@ -44,7 +44,6 @@ struct Stored {
 
 /// What `snapshot rehearse` prints for the agent that started it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum TestAnswer {
     /// The test passed.
     Passed,

@@ -164,7 +164,6 @@ pub(crate) fn forecast(
     Forecast {
         basis: format!("{} {} {}", status.version, outlook.state.name(), states.join(",")),
         next: NextDocument { step: step.into(), action, due, condition },
-        asks: asks(&outlook.next),
         is_lost_long: outlook.is_lost_long,
     }
 }
@@ -280,17 +279,6 @@ const fn why_nothing(state: ClusterState) -> &'static str {
             "the agents restore only after confirming that too few members are left"
         }
     }
-}
-
-fn asks(next: &NextStep) -> Option<String> {
-    if let NextStep::AwaitRequest(member) = next {
-        return Some(member.as_ref().map_or_else(
-            || "run `requorum restore --dry-run`, then `requorum restore --because TEXT`".into(),
-            |name| format!("run `requorum replace {name}`"),
-        ));
-    }
-    (*next == NextStep::AwaitResume)
-        .then(|| "to start the repair sooner, run `requorum resume`; first check with whoever paused automation (see `requorum history`)".into())
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// The field `checks.witness` of the status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct WitnessDocument {
     /// The preferred site and the other one, or each of three nodes.
     pub sites: Vec<SiteDocument>,
@@ -24,7 +23,6 @@ pub struct WitnessDocument {
 
 /// One site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SiteDocument {
     /// The names of its members.
     pub members: Vec<String>,

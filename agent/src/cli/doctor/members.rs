@@ -18,7 +18,7 @@ pub(super) async fn recorded(context: &Context<'_>, settings: &Settings) -> Opti
     }
     let state = context.factory.machine(settings).memory().await.ok()?;
     let (executor, uid) = open_cluster(context, settings, &state).await.ok()??;
-    let records = read_records(&executor, uid).await.ok()?;
+    let records = read_records(&executor, &uid).await.ok()?;
     let held = records.seat_of(&settings.instance, &state);
     Some(compare_record(settings, records.ctrl.as_ref()?, held))
 }

@@ -6,7 +6,7 @@ use crate::{
     config::Settings,
     local::doctor::{CheckOutcome, Finding},
 };
-use agent_runtime::commands::stores::read_table;
+use agent_runtime::commands::stores::read_records;
 use protocol::coordinator::CloudTrust;
 
 /// `None` with another setting, without a cluster, or if a store or EC2 fails, which other checks report.
@@ -16,12 +16,12 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Option<
     }
     let state = context.factory.machine(settings).memory().await.ok()?;
     let (executor, uid) = open_cluster(context, settings, &state).await.ok()??;
-    let (records, added) = read_table(&executor, &uid).await.ok()?;
+    let records = read_records(&executor, &uid).await.ok()?;
     let cloud = executor.ports.cloud.as_ref()?;
     let (_, scope) = cloud.instance_states(&settings.instance, &[]).await.ok()?;
     let excluded = records.ctrl.as_ref()?.seats.iter().filter_map(|seat| {
         let machine = &records.seat(seat.id).ran.as_ref()?.instance;
-        let why = added.why_not_gone_if_unlisted(machine, scope.as_deref())?;
+        let why = records.why_not_gone_if_unlisted(machine, scope.as_deref())?;
         Some(format!("{} ({machine}): {why}", seat.name))
     });
     let excluded = Vec::from_iter(excluded).join("; ");

@@ -21,7 +21,6 @@ use alloc::{
 
 /// The objects of all incarnations. Keys are relative to the cluster's prefix.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct BucketListing {
     /// The data. It must be listed first, so that the data of a snapshot that is being saved does not look unused.
     pub data: Vec<DataObject>,

@@ -67,7 +67,7 @@ impl ClusterView<'_> {
     /// Whether this agent learns of each save promptly. At the slow pace the saver's vote is minutes old.
     fn sees_each_save(&self) -> bool {
         let saves = self.records.save.as_ref().is_some_and(|saver| saver.member == self.seat_id);
-        self.ctrl.pace == AgentPace::Fast || (saves && !self.core.observes)
+        self.ctrl.pace == AgentPace::Fast || (saves && !self.policy().observes)
     }
 
     pub(crate) fn latest_revision(&self) -> u64 {

@@ -16,7 +16,7 @@ use alloc::{format, vec::Vec};
 impl Coordinator {
     /// The reasons to report in addition to those of the last turn.
     pub fn findings(&self, now: Moment) -> Vec<Reason> {
-        let Some(view) = self.last_view(now).ok().filter(|_| !self.observes) else {
+        let Some(view) = self.last_view(now).ok().filter(|_| !self.policy.observes) else {
             return Vec::new();
         };
         let findings = [

@@ -113,8 +113,7 @@ impl ClusterView<'_> {
 
     /// No agent notices that the link is back, because the members of one half are stopped.
     fn for_mended_link(&self) -> Option<OperatorAction> {
-        let half =
-            self.attributes().named_half(self.ctrl).filter(|_| self.ctrl.parked.is_some())?;
+        let half = self.ctrl.named_half().filter(|_| self.ctrl.parked.is_some())?;
         let mut others = self.ctrl.members.iter().filter(|it| !half.contains(&it.seat_id));
         let runs = |id| {
             self.vote(id).is_some_and(|it| it.health == Health::NoQuorum && it.etcd_error.is_none())

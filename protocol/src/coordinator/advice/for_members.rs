@@ -26,7 +26,7 @@ impl ClusterView<'_> {
         reports: &AgentReports,
     ) -> Vec<OperatorAction> {
         let name = &seat.name;
-        if self.attributes().is_away_on_request(seat.id)
+        if self.ctrl.is_away_on_request(seat.id)
             && self.quorum_is_proven()
             && !self.is_vacant(seat.id)
         {
@@ -144,7 +144,8 @@ impl ClusterView<'_> {
                     .on(&self.core.me.name),
             ];
         }
-        if state != MemberState::Unreachable || (seat.id == self.seat_id && !self.core.observes) {
+        if state != MemberState::Unreachable || (seat.id == self.seat_id && !self.policy().observes)
+        {
             return Vec::new();
         }
         if let Some(action) = self.for_ended_pod(seat) {
@@ -206,7 +207,7 @@ impl ClusterView<'_> {
         let is_missing = |seat: &&Seat| {
             let state = self.reported_state(seat.id);
             self.vote(seat.id).is_none()
-                && (seat.id != self.seat_id || self.core.observes)
+                && (seat.id != self.seat_id || self.policy().observes)
                 && self.machine_to_attest(seat.id) != Some(&self.core.me.instance)
                 && self.silence_of(seat.id).is_none()
                 && matches!(state, MemberState::Unreachable | MemberState::Dead)

@@ -136,7 +136,7 @@ impl ClusterView<'_> {
     /// Nobody needs to attest a volume that has signed off, because the next pod does.
     pub(super) fn for_ended_pod(&self, Seat { id, name, .. }: &Seat) -> Option<OperatorAction> {
         let volume = self.core.volume.as_ref();
-        let volume = volume.filter(|_| self.attributes().has_signed_off(self.records, *id))?;
+        let volume = volume.filter(|_| self.records.has_signed_off(*id))?;
         let text = format!(
             "{name} has signed off, and no new pod has taken its seat: get one running, or read its agent's log. If you \
              lowered `replicas`, raise it again, and remove the member first"

@@ -116,7 +116,7 @@ impl Coordinator {
         let has_voted = self.last_view(now).is_ok_and(|view| {
             view.vote(view.seat_id).is_some_and(|vote| vote.nonce == self.me.nonce)
         });
-        !self.observes && !has_voted && uptime < self.policy.timers.lin.times(2)
+        !self.policy.observes && !has_voted && uptime < self.policy.timers.lin.times(2)
     }
 
     fn advice_without_view(&self, why: Reason, reports: &AgentReports) -> Advice {

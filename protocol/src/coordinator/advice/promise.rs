@@ -35,7 +35,6 @@ const STEP_MIN: Span = Span::seconds(8);
 
 /// What the agents promise an operator who does nothing. It holds only while the advice has no action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Promise {
     /// All members serve clients.
     NothingToRepair,
@@ -82,7 +81,7 @@ impl Promised {
 }
 
 impl Coordinator {
-    /// The promise at this moment; `None` unless this coordinator [requires evidence](Self::with_readiness).
+    /// The promise at this moment; `None` unless this coordinator checks its node.
     pub fn promise(&self, now: Moment, reports: &AgentReports) -> Option<Promise> {
         let promised = &self.checks.as_ref()?.readiness.as_ref()?.promised;
         let view = match self.last_view(now) {

@@ -97,7 +97,7 @@ impl Coordinator {
             return (!self.policy.bootstrap)
                 .then(|| found.only_if(PreconditionKind::NewCluster, None, condition));
         }
-        Some(action(if self.observes {
+        Some(action(if self.policy.observes {
             &["systemctl", "start", "requorum"]
         } else {
             &["requorum", "doctor"]

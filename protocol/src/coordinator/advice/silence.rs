@@ -22,7 +22,8 @@ impl Coordinator {
     }
 
     pub(crate) fn why_silent(&self, now: Moment) -> Option<String> {
-        let checks = self.checks.as_ref().filter(|it| it.readiness.is_some() && !self.observes)?;
+        let checks =
+            self.checks.as_ref().filter(|it| it.readiness.is_some() && !self.policy.observes)?;
         self.known.blind_since.filter(|since| now.since(*since) >= self.policy.timers.vote)?;
         let why = self.view(now).err()?;
         if why.code != ReasonCode::Blind {
@@ -43,7 +44,7 @@ impl Coordinator {
 impl ClusterView<'_> {
     /// Why a seat's agent does not vote, if it has just said so.
     pub(crate) fn silence_of(&self, seat_id: SeatId) -> Option<String> {
-        if seat_id == self.seat_id && !self.core.observes {
+        if seat_id == self.seat_id && !self.policy().observes {
             return self.core.why_silent(self.now);
         }
         let checks = self.checks().filter(|_| self.vote(seat_id).is_none())?;

@@ -7,6 +7,7 @@ use crate::{
         RestoreTest, SavedSnapshot, short,
     },
     cluster::SeatId,
+    coordinator::policy::CheckPolicy,
     manifest::Manifest,
     time::{Moment, Span},
     version::EtcdVersion,
@@ -85,8 +86,13 @@ pub(crate) struct Repairs {
 }
 
 impl Checks {
-    pub(crate) fn new(interval: Span, keys: NodeKeys) -> Self {
-        Self { interval, own: CheckReport { keys, ..CheckReport::default() }, ..Self::default() }
+    pub(crate) fn new(policy: &CheckPolicy) -> Self {
+        Self {
+            interval: policy.interval,
+            own: CheckReport { keys: policy.keys.clone(), ..CheckReport::default() },
+            readiness: policy.of_node.then(Readiness::new),
+            ..Self::default()
+        }
     }
 
     /// The time in seconds since 1970; 0 until the votes have been read.

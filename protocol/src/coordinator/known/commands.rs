@@ -15,8 +15,6 @@ use alloc::vec::Vec;
 pub(crate) struct PendingCommands {
     pub(crate) open: Vec<PendingCommand>,
     pub(crate) replies: Vec<(Ticket, CommandReply)>,
-    /// The caller of this turn expects a refusal without another read.
-    pub(crate) refuses_at_once: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -65,10 +63,9 @@ impl PendingCommand {
     /// command is checked again. If a write was not answered, it may have been applied.
     fn answer(&mut self, effect: &Effect, outcome: &Outcome) -> Option<CommandReply> {
         match (&self.state, effect) {
-            (
-                CommandState::Writing(change, reason),
-                Effect::Table(TableEffect::Write { change: written, .. }),
-            ) if change == written => {
+            (CommandState::Writing(change, reason), Effect::Table(TableEffect::Write(written)))
+                if change == written =>
+            {
                 // These commands may write to seats first. Their last write is to the cluster record.
                 let has_steps =
                     matches!(self.command, Command::Join { .. } | Command::RestoreWithout { .. });

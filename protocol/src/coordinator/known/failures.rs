@@ -156,7 +156,7 @@ impl VolatileState {
                 self.preparation.failed_salvages += 1;
                 return;
             }
-            Effect::Table(TableEffect::Write { .. } | TableEffect::CreateCluster(_)) => {
+            Effect::Table(TableEffect::Write(_) | TableEffect::CreateCluster(_)) => {
                 self.table.must_read = true;
             }
             Effect::Table(TableEffect::ReadRecords) => self.table.has_failed = true,

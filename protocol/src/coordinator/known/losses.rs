@@ -8,9 +8,7 @@ use alloc::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Losses {
-    /// No setting names the time for which a member must have failed.
-    pub(crate) replaces_early: bool,
-    /// Tracked only with `replaces_early`.
+    /// Tracked only with `Policy::replaces_early`.
     pub(crate) own: Option<OwnLoss>,
     /// When an operation that removes a seat's member was last on record.
     pub(crate) removed: BTreeMap<SeatId, Moment>,

@@ -2,23 +2,11 @@
 
 use crate::{
     cluster::Nonce,
+    coordinator::policy::PodSettings,
     observation::LogSummary,
     time::Moment,
     turn::{DataEffect, Effect, EtcdEffect, FailureKind, MachineEffect, Outcome},
 };
-use alloc::string::String;
-
-/// The settings of an agent whose machine is the volume of its pod.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub struct PodSettings {
-    /// An id of the Kubernetes cluster.
-    pub cluster: String,
-    /// The pod's namespace, for the commands that `status` suggests.
-    pub namespace: String,
-    /// Whether the agent signs off when its pod ends.
-    pub signs_off: bool,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct OwnVolume {

@@ -24,8 +24,8 @@ use crate::{
     provenance::Provenance,
     received_votes::ReceivedVotes,
     registry::{
-        AddedFields, ApprovalReason, Change, ClusterRecord, RecordChange, Records, Upload,
-        WaitingFor, WriteOutcome,
+        ApprovalReason, Change, ClusterRecord, RecordChange, Records, Upload, WaitingFor,
+        WriteOutcome,
     },
     snapshot_checks,
     time::Moment,
@@ -51,8 +51,6 @@ pub(crate) struct VolatileState {
     pub(crate) cluster: Discovery,
     pub(crate) asked: LastAsked,
     pub(crate) table: LastRead,
-    /// The attributes that the record types lack, from the same read as `table`.
-    pub(crate) attributes: Arc<AddedFields>,
     pub(crate) since: RecordAges,
     /// Since when there is no view to act on.
     pub(crate) blind_since: Option<Moment>,
@@ -125,15 +123,14 @@ impl VolatileState {
         }
     }
 
-    fn take_attributes(&mut self, added: Arc<AddedFields>) {
-        if let Some(before) =
-            self.attributes.local_salvage().filter(|_| self.attributes.local != added.local)
-        {
-            // It may be in the bucket now.
-            self.snapshots.bad.retain(|(_, it)| *it != before.sha256);
+    /// Notices that a local salvage is no longer pending, and so may be in the bucket now.
+    fn track_local_salvage(&mut self, records: &Records) {
+        let local = records.ctrl.as_ref().and_then(|it| it.local.as_ref());
+        let before = self.table.ctrl().filter(|it| it.local.as_ref() != local);
+        if let Some(pending) = before.and_then(ClusterRecord::local_salvage) {
+            self.snapshots.bad.retain(|(_, it)| *it != pending.sha256);
             (self.snapshots.catalogue, self.snapshots.ended) = (None, None);
         }
-        self.attributes = added;
     }
 
     /// Records the outcome of work on a local salvage. Returns false if it is left to the rules for its effect.
@@ -198,12 +195,8 @@ impl VolatileState {
                 self.cluster.uid = Some(uid);
                 self.table.must_read = true;
             }
-            (_, Outcome::Records(records, added)) => {
-                self.track_agents(now, &records, &added);
-                self.take_attributes(added);
-                self.read(now, asked, records, timers);
-            }
-            (Effect::Table(TableEffect::Write { change, .. }), Outcome::Written(written)) => {
+            (_, Outcome::Records(records)) => self.read(now, asked, records, timers),
+            (Effect::Table(TableEffect::Write(change)), Outcome::Written(written)) => {
                 self.wrote(asked, &change, written)
             }
             (_, Outcome::Votes { read, unreadable, failed, ages, .. }) => {
@@ -361,13 +354,12 @@ impl VolatileState {
     }
 
     /// Notices the writes of agents that have just started, whose votes count only some seconds later.
-    fn track_agents(&mut self, now: Moment, records: &Records, added: &AddedFields) {
+    fn track_agents(&mut self, now: Moment, records: &Records) {
         let Some((_, before)) = &self.table.records else { return };
         for (id, record) in &records.seats {
             let earlier = before.seat(*id).owner.as_ref().map(|it| &it.nonce);
             let has_claimed = record.owner.as_ref().is_some_and(|it| Some(&it.nonce) != earlier);
-            let has_diverged = added.diverged(records, *id).is_some()
-                && self.attributes.diverged(before, *id).is_none();
+            let has_diverged = records.diverged(*id).is_some() && before.diverged(*id).is_none();
             if has_claimed || has_diverged {
                 self.since.active.insert(*id, now);
             }
@@ -391,6 +383,8 @@ impl VolatileState {
 
     fn read(&mut self, now: Moment, asked: Moment, records: Arc<Records>, timers: &Timers) {
         self.table.must_read = false;
+        self.track_agents(now, &records);
+        self.track_local_salvage(&records);
         self.instance_history.see(now, &records);
         if let Some(ctrl) = &records.ctrl {
             self.watch.record(now, ctrl.lease.as_ref(), timers);

@@ -23,7 +23,7 @@ const BEGIN_ANEW: &str =
 impl Coordinator {
     /// This node's seat, its own peer URL, and the other one at which its machine's id has claimed that seat.
     fn claimed_elsewhere(&self) -> Option<(&Seat, &str, &str)> {
-        let (_, records) = self.known.table.records.as_ref().filter(|_| !self.observes)?;
+        let (_, records) = self.known.table.records.as_ref().filter(|_| !self.policy.observes)?;
         let seat = records.ctrl.as_ref()?.seat_named(&self.me.name)?;
         let url = &self.me.location.as_ref()?.peer_url;
         Some((seat, url, start::claimed_elsewhere(records, seat, &self.me.instance, url)?))

@@ -19,12 +19,7 @@ use alloc::{format, string::String};
 
 impl<'a> ClusterView<'a> {
     pub(super) fn history(&self) -> SeatHistory<'a> {
-        SeatHistory {
-            ctrl: self.ctrl,
-            records: self.records,
-            added: self.attributes(),
-            seat_id: self.seat_id,
-        }
+        SeatHistory { ctrl: self.ctrl, records: self.records, seat_id: self.seat_id }
     }
 
     pub(crate) fn provenance(&self) -> Option<&'a Provenance> {
@@ -66,7 +61,7 @@ impl<'a> ClusterView<'a> {
             // The other directory may only be unmounted, so an operator has to give it up.
             if is_deleted && recorded.data.missing.is_some() {
                 recorded.data.members.clear();
-                return (!self.attributes().is_confirmed(&recorded)).then_some(recorded);
+                return (!self.ctrl.is_confirmed(&recorded)).then_some(recorded);
             }
             return (!is_deleted).then_some(recorded);
         };
@@ -108,9 +103,9 @@ impl<'a> ClusterView<'a> {
             forced: found.last_forced(),
             forced_with: self.my_versions().etcd.filter(|_| found.last_forced() > 0),
         };
-        let (change, field) = change::record_origin(self.seat_id, self.records, origin);
+        let change = change::record_origin(self.seat_id, self.mine, origin);
         let text = "records how its member's log begins";
-        Step::act(TableEffect::write_with(change, field), ReasonCode::AllWell, text)
+        Step::act(TableEffect::Write(change), ReasonCode::AllWell, text)
     }
 
     /// Lists the snapshots once if a vote, a doubtful snapshot or another node suggests that the cluster was rewound.
@@ -140,8 +135,8 @@ impl<'a> ClusterView<'a> {
     }
 
     fn write_diverged(&self, diverged: Option<Diverged>, text: String) -> Option<Step> {
-        let (change, field) = self.history().recording(diverged);
-        Step::act(TableEffect::write_with(change, field), ReasonCode::Degraded, text)
+        let change = self.history().recording(diverged);
+        Step::act(TableEffect::Write(change), ReasonCode::Degraded, text)
     }
 
     pub(super) fn update_record(&self, diverged: &Diverged) -> Option<Step> {
@@ -185,7 +180,7 @@ impl<'a> ClusterView<'a> {
 
     /// This machine's part of the restore or the replacement that an operator has chosen.
     fn set_aside(&self, diverged: &Diverged) -> Option<Step> {
-        if self.pause().is_some() || !self.attributes().is_confirmed(diverged) {
+        if self.pause().is_some() || !self.ctrl.is_confirmed(diverged) {
             return None;
         }
         let saved = diverged.saved.as_ref().filter(|(attempt, _)| *attempt == self.ctrl.attempt);
@@ -222,10 +217,10 @@ impl<'a> ClusterView<'a> {
             .filter(|(began, _)| Some(*began) >= known.diverged_written);
         if let Some((_, key)) = copied {
             let text = format!("has saved its diverged data as {key}");
-            let (change, field) = self.history().recording(Some(with(Some(key.clone()))));
+            let change = self.history().recording(Some(with(Some(key.clone()))));
             let code =
                 if self.is_at_rest() { ReasonCode::Replacing } else { ReasonCode::Salvaging };
-            return Step::act(TableEffect::write_with(change, field), code, text);
+            return Step::act(TableEffect::Write(change), code, text);
         }
         let is_in_vain = self.copies_are_refused() || self.copies().failed >= FAILURES_OF_A_LEADER;
         if is_in_vain && *diverged != with(None) {
@@ -248,8 +243,7 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         // Older copies have a recorded origin. This member may be one of them, which it finds out only while it runs.
-        let is_new =
-            |origin| self.attributes().origins.values().all(|it| it.digest != Some(origin));
+        let is_new = |origin| self.records.origins().all(|it| it.digest != Some(origin));
         let history = self.history();
         let serves = history
             .other_logs()

@@ -12,7 +12,7 @@ use crate::{
     },
     limits::{FAILURES_OF_A_LEADER, UNLISTED_AFTER},
     reason::ReasonCode,
-    registry::{Field, Listing},
+    registry::Listing,
     turn::{Effect, Lane, TableEffect},
 };
 use alloc::{format, string::String, vec};
@@ -27,7 +27,9 @@ impl ClusterView<'_> {
     fn exclude_unlisted_voter(&self) -> Option<Step> {
         let history = &self.core.known.instance_history;
         let scope = history.scope()?;
-        let (seat_id, listing) = self.attributes().listings.iter().find(|(_, it)| {
+        let mut listings =
+            self.records.seats.iter().filter_map(|(id, it)| Some((id, it.listed.as_ref()?)));
+        let (seat_id, listing) = listings.find(|(_, it)| {
             it.scope.as_deref() == Some(scope) && history.has_voted_unlisted(&it.instance)
         })?;
         let text = format!(
@@ -41,7 +43,7 @@ impl ClusterView<'_> {
         let (me, known) = (&self.core.me.instance, &self.core.known);
         // Until this machine runs the member, the record of the one before is still needed.
         self.mine.ran.as_ref().filter(|ran| ran.instance == *me)?;
-        if self.attributes().listings.get(&self.seat_id).is_some_and(|it| it.instance == *me) {
+        if self.mine.listed.as_ref().is_some_and(|it| it.instance == *me) {
             return None;
         }
         if let Some(scope) = known.instance_history.scope() {
@@ -59,9 +61,7 @@ impl ClusterView<'_> {
     }
 
     fn write_listing(&self, seat_id: SeatId, listing: Listing, text: String) -> Option<Step> {
-        let change =
-            change::listing(seat_id, self.records, self.attributes().listings.get(&seat_id));
-        let field = Field::Listing(listing).change();
-        Step::act(TableEffect::write_with(change, field), ReasonCode::AllWell, text)
+        let change = change::listing(seat_id, self.records.seat(seat_id), listing);
+        Step::act(TableEffect::Write(change), ReasonCode::AllWell, text)
     }
 }

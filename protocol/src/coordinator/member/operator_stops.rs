@@ -38,6 +38,6 @@ impl ClusterView<'_> {
         } else {
             "records that etcd is no longer stopped by an operator"
         };
-        Step::act(TableEffect::write(change), ReasonCode::Requested, text)
+        Step::act(TableEffect::Write(change), ReasonCode::Requested, text)
     }
 }

@@ -178,7 +178,7 @@ impl ClusterView<'_> {
         };
         let change = change::record_file_system(self.seat_id, self.mine, ran, fs);
         Step::act(
-            TableEffect::write(change),
+            TableEffect::Write(change),
             ReasonCode::AllWell,
             "records which volume holds its data",
         )

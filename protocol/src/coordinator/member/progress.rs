@@ -20,14 +20,14 @@ impl ClusterView<'_> {
         let change = change::record_progress(self.seat_id, self.mine, ran, reached);
         let text =
             alloc::format!("records that its member has reached raft index {}", reached.index);
-        Step::act(TableEffect::write(change), ReasonCode::AllWell, text)
+        Step::act(TableEffect::Write(change), ReasonCode::AllWell, text)
     }
 
     /// Resets the recorded raft index before the first start of a member whose log was recreated and holds no writes.
     pub(super) fn forget_progress(&self) -> Option<Step> {
         let change = boot::forget_progress(self.seat_id, self.mine, self.data())?;
         let text = "records that its member's log has been reset";
-        Step::act(TableEffect::write(change), ReasonCode::Restarting, text)
+        Step::act(TableEffect::Write(change), ReasonCode::Restarting, text)
     }
 
     /// The raft index on record for the member that ran here last.

@@ -31,7 +31,7 @@ impl Coordinator {
         let mine = records.seat(seat.id);
         let ran = mine.ran.as_ref().filter(|ran| ran.instance == me.instance);
         let owns = mine.owner.as_ref().is_some_and(|owner| owner.instance == me.instance);
-        let sees_none = self.observes || mutant::is(Mutant::SecondClusterHeard);
+        let sees_none = self.policy.observes || mutant::is(Mutant::SecondClusterHeard);
         if sees_none || holds_its_own(ctrl, seat, ran, observation) {
             return None;
         }
@@ -282,7 +282,7 @@ impl ClusterView<'_> {
             None => "claims its seat",
         };
         let claim = change::claim(self.seat_id, self.mine, owner, ran);
-        Step::act(TableEffect::write_with(claim, self.claimed_volume()), ReasonCode::Leading, text)
+        Step::act(TableEffect::Write(self.with_volume(claim)), ReasonCode::Leading, text)
     }
 
     /// This process as the owner of a seat.

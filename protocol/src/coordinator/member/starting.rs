@@ -55,7 +55,7 @@ impl Coordinator {
             other_dir: known.other_data_dir.as_ref(),
             name: &self.me.name,
             configured: &self.policy.seats,
-            table: records.map_or(Table::Unread, |(_, it)| Table::Read(it, &known.attributes)),
+            table: records.map_or(Table::Unread, |(_, it)| Table::Read(it)),
             had_quorum: known
                 .etcd
                 .reached

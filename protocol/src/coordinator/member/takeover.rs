@@ -86,8 +86,7 @@ impl ClusterView<'_> {
 
     fn is_gone_with(&self, machine: &Instance, trust: CloudTrust) -> bool {
         let history = &self.core.known.instance_history;
-        let was_listed =
-            self.attributes().why_not_gone_if_unlisted(machine, history.scope()).is_none();
+        let was_listed = self.records.why_not_gone_if_unlisted(machine, history.scope()).is_none();
         let trust = if was_listed { trust } else { trust.min(CloudTrust::Terminated) };
         history.is_gone(machine, self.now, trust)
     }
@@ -119,7 +118,7 @@ impl ClusterView<'_> {
                 let change = change::take_over(self.ctrl, self.seat_id, self.mine, owner, after);
                 let text =
                     alloc::format!("takes the member over from machine {old}, which is terminated");
-                Step::act(TableEffect::write(change), ReasonCode::Starting, text)
+                Step::act(TableEffect::Write(change), ReasonCode::Starting, text)
             }
             LogState::Present { .. } | LogState::Unreadable(_) => {
                 let name = &self.core.me.name;
@@ -191,6 +190,6 @@ impl ClusterView<'_> {
         let (by, because) = (THE_CLOUD.into(), "it is terminated".into());
         let attest = Attestation { inc: self.ctrl.inc, instance, by, because };
         let change = change::attest(seat_id, self.records.seat(seat_id), attest);
-        Step::act(TableEffect::write(change), ReasonCode::WaitingForMachine, text)
+        Step::act(TableEffect::Write(change), ReasonCode::WaitingForMachine, text)
     }
 }

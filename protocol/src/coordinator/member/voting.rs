@@ -48,7 +48,7 @@ impl ClusterView<'_> {
                 .etcd_error
                 .clone()
                 .filter(|_| !self.holds_removed_member()),
-            follows_lock: true,
+            stores: Some(self.policy().stores.clone()),
             learner_applied: joins.then(|| self.answer().map_or(0, |status| status.applied)),
             calm: self.core.is_calm(self.now).then(|| self.timers().longest_slow_poll()),
             allows_early: self.allows_early_attempt(),

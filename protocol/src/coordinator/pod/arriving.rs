@@ -16,9 +16,7 @@ use crate::{
     observation::{LogState, MemberHost},
     pace::AgentPace,
     reason::{Reason, ReasonCode},
-    registry::{
-        Attestation, Change, Field, FieldChange, ITS_AGENT, Owner, Phase, SeatRecord, VolumeRecord,
-    },
+    registry::{Attestation, Change, ITS_AGENT, Owner, Phase, SeatRecord, VolumeRecord},
     turn::{MachineEffect, TableEffect},
 };
 use alloc::{format, string::String};
@@ -56,7 +54,7 @@ impl<'a> ClusterView<'a> {
     }
 
     pub(super) fn is_claimed_in_this_cluster(&self, seat: &Seat) -> bool {
-        let recorded = self.attributes().volumes.get(&seat.id).map(|it| &it.cluster);
+        let recorded = self.records.seat(seat.id).volume.as_ref().map(|it| &it.cluster);
         self.volume().is_some_and(|it| Some(&it.settings.cluster) == recorded)
     }
 
@@ -69,16 +67,19 @@ impl<'a> ClusterView<'a> {
             && claimed.is_some_and(|(_, at)| self.now.since(*at) < self.timers().lin)
     }
 
-    /// What a claim of this agent writes to the attribute `volume`.
-    pub(crate) fn claimed_volume(&self) -> Option<FieldChange> {
-        let cluster = self.volume()?.settings.cluster.clone();
+    /// A claim of this agent, which in a pod also renews the record of the volume.
+    pub(crate) fn with_volume(&self, claim: Change) -> Change {
+        let Some(cluster) = self.volume().map(|it| it.settings.cluster.clone()) else {
+            return claim;
+        };
         // A volume that was put back to an older state may lack the recorded log, even if its own is longer.
-        let log = self.attributes().left_log(self.records, self.seat_id);
+        let log = self.records.left_log(self.seat_id);
         let log = log.filter(|_| !self.has_signed_off_data()).cloned();
-        let earlier = self.attributes().volumes.get(&self.seat_id);
-        let signed_off = earlier.and_then(|it| it.signed_off.clone());
+        let signed_off = self.mine.volume.as_ref().and_then(|it| it.signed_off.clone());
         let signed_off = signed_off.filter(|_| mutant::is(Mutant::OldSignOffCounts));
-        Some(Field::Volume(VolumeRecord { cluster, signed_off, log }).change())
+        claim.with_seat(|after| {
+            after.volume = Some(VolumeRecord { cluster, signed_off, log }.into())
+        })
     }
 
     /// The claim that follows a sign-off, or why this volume takes no seat. `None`: the rules for any machine apply.
@@ -92,8 +93,7 @@ impl<'a> ClusterView<'a> {
         };
         let (me, owner) = (&self.core.me.instance, self.as_owner(seat));
         let claim = |change: Change, text: &'static str| {
-            let write = TableEffect::write_with(change, self.claimed_volume());
-            Step::act(write, ReasonCode::Leading, text)
+            Step::act(TableEffect::Write(self.with_volume(change)), ReasonCode::Leading, text)
         };
         if let Some(salvage) = self.save_what_may_be_last() {
             return Some(salvage);
@@ -155,14 +155,13 @@ impl<'a> ClusterView<'a> {
     /// A lock table from a backup may show a sign-off that was withdrawn. The seat's vote is then that of a later process.
     pub(super) fn is_sign_off_current(&self, owner: &Owner) -> bool {
         let vote = self.core.known.votes.last(self.seat_id);
-        self.attributes().has_signed_off(self.records, self.seat_id)
-            && vote.is_some_and(|it| it.nonce == owner.nonce)
+        self.records.has_signed_off(self.seat_id) && vote.is_some_and(|it| it.nonce == owner.nonce)
     }
 
     /// Whether this volume has the marker of the sign-off on record, and the log that it describes.
     pub(super) fn has_signed_off_data(&self) -> bool {
         let marker = self.volume().and_then(|it| it.marker.as_ref());
-        let log = self.attributes().left_log(self.records, self.seat_id);
+        let log = self.records.left_log(self.seat_id);
         let is_marked = |owner: &&Owner| Some(&owner.nonce) == marker;
         self.mine.owner.as_ref().filter(is_marked).zip(log).is_some_and(|(owner, log)| {
             log.instance == owner.instance
@@ -246,7 +245,7 @@ impl<'a> ClusterView<'a> {
         let because = "its pod has a new volume";
         let after = self.with_replacement(self.seat_id, because.into(), false);
         Step::act(
-            TableEffect::write(change::early_replacement(self.ctrl, after)),
+            TableEffect::Write(change::early_replacement(self.ctrl, after)),
             ReasonCode::Replacing,
             format!("replaces {}: {because}", self.name(self.seat_id)),
         )
@@ -272,7 +271,7 @@ impl<'a> ClusterView<'a> {
             Ok((change, _)) => {
                 let text = "adds a seat for its pod, which joins as a learner";
                 Step::Do(
-                    TableEffect::write(change).into(),
+                    TableEffect::Write(change).into(),
                     Reason::new(ReasonCode::Replacing, text),
                 )
             }

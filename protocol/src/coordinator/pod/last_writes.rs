@@ -16,7 +16,7 @@ use alloc::{format, string::String, vec::Vec};
 
 impl<'a> ClusterView<'a> {
     fn left_log(&self, seat_id: SeatId) -> Option<&'a LeftLog> {
-        let log = self.attributes().left_log(self.records, seat_id);
+        let log = self.records.left_log(seat_id);
         log.filter(|it| !fence::is_outgrown(self.ctrl, self.records, &it.summary))
     }
 

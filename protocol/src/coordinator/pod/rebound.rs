@@ -9,7 +9,7 @@ impl ClusterView<'_> {
     /// If it was started without the stores after a sign-off, a new leader may have replaced the uncommitted end of that log.
     pub(super) fn may_have_last_data(&self) -> bool {
         let (own, recorded) = (&self.observation.persistent_state.ran, &self.mine.ran);
-        let log = self.attributes().left_log(self.records, self.seat_id);
+        let log = self.records.left_log(self.seat_id);
         own.as_ref().zip(recorded.as_ref()).is_some_and(|(own, it)| {
             (&own.instance, own.inc, own.member_id) == (&it.instance, self.ctrl.inc, it.member_id)
                 && self.held() == Some(it.member_id)
@@ -45,7 +45,7 @@ impl ClusterView<'_> {
     }
 
     pub(super) fn save_what_may_be_last(&self) -> Option<Step> {
-        let is_alone = self.attributes().has_signed_off(self.records, self.seat_id)
+        let is_alone = self.records.has_signed_off(self.seat_id)
             || self.mine.is_vacant()
             || self.is_owner_silent(self.seat_id);
         let text = "saves the data of this volume, because it may have the last writes";

@@ -5,34 +5,24 @@
 
 use crate::{
     change,
-    cluster::Nonce,
     coordinator::{
         cluster_view::{ClusterView, Step},
-        known::own_volume::{Ending, OwnVolume, PodSettings},
+        known::own_volume::Ending,
         state::Coordinator,
     },
     mutant::{self, Mutant},
     observation::{LogState, MemberProgress},
     reason::ReasonCode,
-    registry::{Field, LeftLog, VolumeRecord},
+    registry::{LeftLog, VolumeRecord},
     time::Moment,
     turn::{EtcdEffect, Lane, MachineEffect, TableEffect},
 };
-use alloc::boxed::Box;
 
 /// After so many failures of its disk or of a salvage, the agent goes on without it.
 const FAILURES_MAX: u32 = 3;
 const CODE: ReasonCode = ReasonCode::Fenced;
 
 impl Coordinator {
-    /// Makes this the agent of a pod. `marker`: the content of [`SIGN_OFF_FILE`](crate::start::SIGN_OFF_FILE), read under
-    /// the agent's lock.
-    #[must_use]
-    pub fn in_pod(self, settings: PodSettings, marker: Option<Nonce>) -> Self {
-        let volume = OwnVolume { settings, marker, ending: None };
-        Self { volume: Some(Box::new(volume)), ..self }
-    }
-
     pub(crate) fn ending(&self) -> Option<&Ending> {
         self.volume.as_ref()?.ending.as_ref()
     }
@@ -74,7 +64,7 @@ impl ClusterView<'_> {
         let lease = lease.filter(|it| it.nonce == self.core.me.nonce && !it.released)?;
         let release = change::release(self.ctrl, lease, self.core.fresh("rvn"));
         Step::act(
-            TableEffect::write(release),
+            TableEffect::Write(release),
             ReasonCode::AllWell,
             "releases the lease: its pod ends",
         )
@@ -84,12 +74,11 @@ impl ClusterView<'_> {
     pub(crate) fn sign_off(&self) -> Option<Step> {
         let volume = self.core.volume.as_ref().filter(|it| it.settings.signs_off)?;
         let (ending, owner) = (volume.ending.as_ref()?, self.owner()?);
-        if self.attributes().has_signed_off(self.records, self.seat_id) {
+        if self.records.has_signed_off(self.seat_id) {
             return self.save_last_writes(ending);
         }
         // No salvage would keep such data.
-        let is_only_here =
-            self.attributes().local_salvage().is_some_and(|it| it.taken_by == self.seat_id);
+        let is_only_here = self.ctrl.local_salvage().is_some_and(|it| it.taken_by == self.seat_id);
         if self.diverged.is_some() || is_only_here {
             return None;
         }
@@ -106,8 +95,8 @@ impl ClusterView<'_> {
             signed_off: Some(owner.nonce.clone()),
             log,
         };
-        let change = change::sign_off(self.seat_id, self.records, owner, reached);
-        let write = TableEffect::write_with(change, Field::Volume(record).change());
+        let change = change::sign_off(self.seat_id, self.mine, owner, record, reached);
+        let write = TableEffect::Write(change);
         Step::act(write, CODE, "signs off: if its volume is deleted, a new one may take the seat")
     }
 
@@ -150,7 +139,7 @@ impl ClusterView<'_> {
     /// nothing else would show.
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     fn log_to_leave(&self, ending: &Ending) -> Result<Option<LeftLog>, Option<Step>> {
-        let recorded = self.attributes().left_log(self.records, self.seat_id).cloned();
+        let recorded = self.records.left_log(self.seat_id).cloned();
         if !self.ran_here() || (self.data().log == LogState::Missing && !self.data().occupied) {
             return Ok(recorded);
         }
@@ -185,7 +174,7 @@ impl ClusterView<'_> {
     }
 
     fn save_last_writes(&self, ending: &Ending) -> Option<Step> {
-        let log = self.attributes().left_log(self.records, self.seat_id);
+        let log = self.records.left_log(self.seat_id);
         let has_log = ending.log.as_ref().is_some_and(Option::is_some);
         log.filter(|_| has_log && ending.is_covered != Some(true) && !ending.is_saved)?;
         self.salvage_volume("saves its data, because no other member may have the last writes")

@@ -29,7 +29,7 @@ impl ClusterView<'_> {
     /// that log, and so have other data.
     fn check_forced_log(&self) -> Result<(), Reason> {
         let [voter] = &self.ctrl.members[..] else { return Ok(()) };
-        let origin = self.attributes().origins.get(&voter.seat_id);
+        let origin = self.records.seat(voter.seat_id).origin.as_ref();
         let version = origin.filter(|it| it.inc == self.ctrl.inc).and_then(|it| it.forced_with);
         let Some(version) = version.filter(|it| forcing_drops_applied_entries(*it)) else {
             return Ok(());

@@ -139,7 +139,7 @@ impl ClusterView<'_> {
     /// Why `op` keeps another change from beginning. It suggests only a command that would end `op`.
     pub(crate) fn why_busy(&self, op: &Operation) -> String {
         let name = self.name(op.seat_id);
-        let what = match (op.stage, self.attributes().is_away(op.seat_id)) {
+        let what = match (op.stage, self.ctrl.is_away(op.seat_id)) {
             (Stage::Leaving, _) => "being removed",
             (_, true) => "being taken out",
             (_, false) => "getting a new member",

@@ -67,7 +67,7 @@ impl ClusterView<'_> {
     /// attested to be gone and another one votes, or it has no voter.
     pub(crate) fn candidate(&self, seat: &Seat) -> Option<Candidate> {
         let seat_id = seat.id;
-        if self.attributes().is_away(seat_id) && !mutant::is(Mutant::AwayRefilled) {
+        if self.ctrl.is_away(seat_id) && !mutant::is(Mutant::AwayRefilled) {
             return None;
         }
         let vote = self.vote(seat_id).filter(|vote| vote.health.is_failure())?;
@@ -280,7 +280,7 @@ impl ClusterView<'_> {
                 alloc::format!("an operator paused automation: {why}; run `requorum resume` first");
             return Some(Reason::new(ReasonCode::Paused, text)); // S19
         }
-        if self.attributes().is_away_on_request(seat_id) {
+        if self.ctrl.is_away_on_request(seat_id) {
             let text = alloc::format!(
                 "{0} is away: `requorum away --cancel {0}` lets it rejoin",
                 self.name(seat_id)

@@ -32,7 +32,7 @@ impl ClusterView<'_> {
             }
             if let Some(text) = self.describe_moves(&after) {
                 let change = change::operator_command(self.ctrl, after);
-                return Step::act(TableEffect::write(change), ReasonCode::AddressChanged, text);
+                return Step::act(TableEffect::Write(change), ReasonCode::AddressChanged, text);
             }
             let text = match &after.drift {
                 _ if after == (ClusterRecord { aborts: after.aborts, ..self.ctrl.clone() }) => {
@@ -52,7 +52,7 @@ impl ClusterView<'_> {
                 None => "etcd's members match the records again".into(),
             };
             let change = change::operator_command(self.ctrl, after);
-            return Step::act(TableEffect::write(change), ReasonCode::MembershipDrift, text);
+            return Step::act(TableEffect::Write(change), ReasonCode::MembershipDrift, text);
         }
         Step::act(
             EtcdEffect::ListMembers,

@@ -7,7 +7,7 @@ use crate::{
     change,
     coordinator::{
         cluster_view::{ClusterView, Step},
-        known::losses::{Losses, OwnLoss},
+        known::losses::OwnLoss,
         policy::Mode,
         state::Coordinator,
     },
@@ -22,23 +22,12 @@ use crate::{
 use alloc::format;
 
 impl Coordinator {
-    /// Sets whether this agent may have its member replaced before `timers.replace` has elapsed. Either way it then
-    /// backs off for a disk that keeps failing.
-    #[must_use]
-    pub fn with_early_replacement(self, replaces_early: bool) -> Self {
-        Self { losses: Some(Losses { replaces_early, ..Losses::default() }), ..self }
-    }
-
     pub(crate) fn watch_losses(&mut self, now: Moment) {
-        let Some(losses) = &self.losses else { return };
         let observed = self.known.machine.observation.as_ref();
         let is_stopped = observed.is_some_and(|(_, it)| it.process.is_stopped());
-        let own = (losses.replaces_early && is_stopped)
-            .then(|| self.last_view(now).ok()?.own_loss(losses.own))
+        self.losses.own = (self.policy.replaces_early && is_stopped)
+            .then(|| self.last_view(now).ok()?.own_loss(self.losses.own))
             .flatten();
-        if let Some(losses) = &mut self.losses {
-            losses.own = own;
-        }
         self.watch_replacements(now);
     }
 }
@@ -70,7 +59,7 @@ impl ClusterView<'_> {
 
     /// The time until this agent has its member replaced if nothing changes; `None` if all of `timers.replace` is needed.
     pub(crate) fn early_replacement_due(&self) -> Option<Span> {
-        let (ctrl, loss) = (self.ctrl, self.core.losses.as_ref()?.own?);
+        let (ctrl, loss) = (self.ctrl, self.core.losses.own?);
         let is_well = |id| ctrl.is_member(id) && (id == self.seat_id || self.is_healthy(id));
         let is_only_fault = ctrl.phase == Phase::Idle
             && ctrl.op.is_none()
@@ -90,7 +79,7 @@ impl ClusterView<'_> {
 
     /// Names the conditions that `status` does not show otherwise.
     fn why_not_early(&self) -> Option<Step> {
-        let loss = self.core.losses.as_ref()?.own.filter(|_| self.ctrl.op.is_none())?;
+        let loss = self.core.losses.own.filter(|_| self.ctrl.op.is_none())?;
         let why = if self.fails_again(self.seat_id) {
             "it was replaced in the last 24 hours already, so its disk may be failing"
         } else if loss.revision.is_some() && !self.has_nothing_unsaved(loss) {
@@ -115,7 +104,7 @@ impl ClusterView<'_> {
         let because = "its data is lost, and waiting can't help";
         let after = self.with_replacement(self.seat_id, because.into(), false);
         Step::act(
-            TableEffect::write(change::early_replacement(self.ctrl, after)),
+            TableEffect::Write(change::early_replacement(self.ctrl, after)),
             ReasonCode::Replacing,
             format!("replaces {}: {because}", self.name(self.seat_id)),
         )

@@ -23,19 +23,18 @@ const MOVED_AT_ONCE: u32 = 2;
 impl Coordinator {
     pub(super) fn watch_replacements(&mut self, now: Moment) {
         let Some(ctrl) = self.known.table.ctrl() else { return };
-        let (op, before) = (ctrl.op.as_ref(), self.losses.as_ref().and_then(|it| it.left_behind));
+        let (op, before) = (ctrl.op.as_ref(), self.losses.left_behind);
         let view = (op.is_some() || before.is_some()).then(|| self.last_view(now).ok()).flatten();
-        let left_behind = view.map_or(before, |view| view.left_behind(before));
-        if let Some(losses) = &mut self.losses {
-            losses.removed.extend(op.filter(|it| it.removed.is_some()).map(|it| (it.seat_id, now)));
-            losses.left_behind = left_behind;
-        }
+        self.losses.left_behind = view.map_or(before, |view| view.left_behind(before));
+        self.losses
+            .removed
+            .extend(op.filter(|it| it.removed.is_some()).map(|it| (it.seat_id, now)));
     }
 }
 
 impl ClusterView<'_> {
     pub(super) fn fails_again(&self, seat_id: SeatId) -> bool {
-        let removed = self.core.losses.as_ref().and_then(|it| it.removed.get(&seat_id));
+        let removed = self.core.losses.removed.get(&seat_id);
         removed.is_some_and(|at| self.now.since(*at) < REPEATED_WITHIN)
     }
 
@@ -66,7 +65,7 @@ impl ClusterView<'_> {
 
     /// Waits before the data of yet another failed learner is moved aside.
     pub(super) fn await_disk(&self) -> Option<Step> {
-        let left = self.core.losses.as_ref()?.left_behind.filter(|it| it.count > MOVED_AT_ONCE)?;
+        let left = self.core.losses.left_behind.filter(|it| it.count > MOVED_AT_ONCE)?;
         self.learner_without_room()?;
         let period = self.timers().replace;
         let until = if self.now.since(left.since) < period {

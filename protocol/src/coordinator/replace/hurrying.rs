@@ -24,7 +24,7 @@ impl ClusterView<'_> {
         serves
             && lacks_voter
             && ctrl.paused.is_none()
-            && !self.core.observes
+            && !self.policy().observes
             && changes.any(|at| self.now.since(at) < self.timers().fence)
     }
 

@@ -135,7 +135,7 @@ impl ClusterView<'_> {
         let candidates = || self.candidates();
         let next = candidates().find(|candidate| self.has_room(candidate, listed));
         let Candidate { seat_id, removed, because } = next.or_else(|| candidates().next())?;
-        let (does, done) = if self.attributes().is_away(seat_id) {
+        let (does, done) = if self.ctrl.is_away(seat_id) {
             ("takes out", "taken out")
         } else {
             ("replaces", "replaced")
@@ -187,7 +187,7 @@ impl ClusterView<'_> {
         text: impl Into<Cow<'static, str>>,
     ) -> Option<Step> {
         Step::act(
-            TableEffect::write(change::operation(self.ctrl, after)),
+            TableEffect::Write(change::operation(self.ctrl, after)),
             ReasonCode::Replacing,
             text,
         )
@@ -263,7 +263,7 @@ impl ClusterView<'_> {
         if op.stage == Stage::Leaving {
             return self.finish_removal(op, listed);
         }
-        if self.attributes().is_away(op.seat_id) {
+        if self.ctrl.is_away(op.seat_id) {
             return self.finish_departure(op);
         }
         let members = self.others(op).collect();
@@ -467,7 +467,7 @@ impl ClusterView<'_> {
             };
             let change = change::first_start(self.ctrl, self.seat_id, self.mine, owner, ran);
             let text = "records that this machine runs the new member";
-            Step::act(TableEffect::write(record(change)), ReasonCode::Replacing, text)
+            Step::act(TableEffect::Write(record(change)), ReasonCode::Replacing, text)
         };
         match (recorded, holds_it) {
             (Some(_), true) => None,

@@ -41,7 +41,7 @@ impl ClusterView<'_> {
             return Step::Wait(Reason::new(code, text));
         }
         Step::Do(
-            TableEffect::write(change::ask(self.ctrl, question)).into(),
+            TableEffect::Write(change::ask(self.ctrl, question)).into(),
             Reason::new(code, text),
         )
     }
@@ -209,7 +209,7 @@ impl ClusterView<'_> {
 
     /// The revision and loss that `restore --without` showed the operator for the restore in progress.
     fn shown_restore(&self) -> Option<Proposal> {
-        let confirmed = self.attributes().confirmed.as_ref()?;
+        let confirmed = self.ctrl.confirmed.as_ref()?;
         let is_under_way = !self.ctrl.opened || self.ctrl.request.is_some();
         confirmed.proposal.filter(|_| {
             is_under_way && self.served_last().is_some_and(|(inc, _)| inc == confirmed.inc)

@@ -363,7 +363,7 @@ impl ClusterView<'_> {
         if self.ctrl.parked == Some(parked) {
             return Step::Wait(reason);
         }
-        Step::Do(Effect::Table(TableEffect::write(change::park(self.ctrl, Some(parked)))), reason)
+        Step::Do(Effect::Table(TableEffect::Write(change::park(self.ctrl, Some(parked)))), reason)
     }
 
     /// The seats of the new members.
@@ -449,15 +449,15 @@ impl ClusterView<'_> {
             let unknown = self.describe_unknown_loss(&plan.source);
             let text = unknown.into_iter().fold(text, |text, more| text + "; " + &more);
             let commit = change::commit(self.ctrl, self.records, plan, pin, &counted);
-            let commit = change::unless_diverged_since(commit, self.ctrl, self.attributes());
-            return Step::act(
-                TableEffect::write_with(
-                    change::with_predecessor(commit, self.predecessor_of(plan, standing)),
-                    self.count_failover(),
-                ),
-                ReasonCode::Restoring,
-                text,
-            );
+            let commit = change::unless_diverged_since(commit, self.ctrl, self.records);
+            let commit = commit.with_ctrl(|after| {
+                after.predecessor = self.predecessor_of(plan, standing).map(Into::into);
+                if let Some(witness) = after.witness.as_mut().filter(|_| self.terms().is_failover())
+                {
+                    witness.failovers = witness.failovers.saturating_add(1);
+                }
+            });
+            return Step::act(TableEffect::Write(commit), ReasonCode::Restoring, text);
         }
         let plan = self.new_plan(source, fallbacks, loss, self.ctrl.inc + 1);
         Step::act(

@@ -31,7 +31,7 @@ impl<'a> ClusterView<'a> {
     pub(crate) fn my_conflict(&self) -> Option<Cow<'a, str>> {
         let observed = self.observation.conflict.as_deref().map(Cow::from);
         // Two leaders could each commit a failover, but none restores the cluster on a node with a conflict.
-        let is_in_doubt = self.core.allows_not_atomic && self.records.is_one_object;
+        let is_in_doubt = self.policy().stores.allows_not_atomic && self.records.is_one_object;
         let lock = self.witness().filter(|_| is_in_doubt).map(|_| NOT_ATOMIC.into());
         observed.or_else(|| self.address_conflict().map(Cow::from)).or(lock)
     }
@@ -69,7 +69,7 @@ impl<'a> ClusterView<'a> {
         let owner = self.records.seat(seat_id).owner.as_ref();
         let is_owners = |vote: &&Vote| owner.is_none_or(|owner| owner.instance == vote.instance);
         let Some(vote) = self.vote(seat_id).filter(is_owners) else {
-            if seat_id == self.seat_id && !self.core.observes {
+            if seat_id == self.seat_id && !self.policy().observes {
                 return Some("its agent is running, but has not voted yet".into());
             }
             if self.records.is_attested(seat_id, self.ctrl.inc) && !self.has_new_volume(seat_id) {

@@ -25,7 +25,7 @@ use alloc::{format, string::String, vec::Vec};
 impl<'a> ClusterView<'a> {
     /// The diverged data that is on record for a seat.
     pub(crate) fn diverged_at(&self, seat_id: SeatId) -> Option<&'a Diverged> {
-        self.attributes().diverged(self.records, seat_id)
+        self.records.diverged(seat_id)
     }
 
     /// The silent machine with diverged data that has taken the seat of an attested one. Every restore waits for it.
@@ -57,7 +57,7 @@ impl<'a> ClusterView<'a> {
     /// Whether the requested restore may set aside this diverged data.
     pub(crate) fn is_chosen(&self, diverged: &Diverged) -> bool {
         let has_source = self.kept_node().is_none_or(|name| self.kept_data(name).is_some());
-        self.is_rollback() && has_source && self.attributes().is_confirmed(diverged)
+        self.is_rollback() && has_source && self.ctrl.is_confirmed(diverged)
     }
 
     /// Whether a seat's diverged data serves clients. If the seat's agent is silent, running agents of the same
@@ -116,10 +116,10 @@ impl<'a> ClusterView<'a> {
 
     /// Whether a replacement is under way that may set this seat's diverged data aside.
     pub(crate) fn is_being_replaced(&self, seat_id: SeatId) -> bool {
-        let confirmed = self.attributes().confirmed.as_ref();
+        let confirmed = self.ctrl.confirmed.as_ref();
         self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == seat_id)
             && confirmed.is_some_and(|it| it.replaces || it.inc < self.ctrl.inc)
-            && self.diverged_at(seat_id).is_some_and(|it| self.attributes().is_confirmed(it))
+            && self.diverged_at(seat_id).is_some_and(|it| self.ctrl.is_confirmed(it))
     }
 
     /// Whether [`Self::decide_choice`] takes this request.
@@ -280,8 +280,7 @@ impl<'a> ClusterView<'a> {
 
     /// The kept node, if its etcd was started by hand after its snapshot was named, and it has saved a later one.
     fn kept_node_with_later_data(&self) -> Option<&'a str> {
-        let confirmed =
-            self.attributes().confirmed.as_ref().filter(|it| it.inc == self.ctrl.inc)?;
+        let confirmed = self.ctrl.confirmed.as_ref().filter(|it| it.inc == self.ctrl.inc)?;
         let name = confirmed.kept.as_deref()?;
         let catalogue = self.catalogue().ok()?;
         let named = catalogue.iter().find(|it| Some(&it.key()) == self.ctrl.named_source())?;
@@ -319,7 +318,7 @@ impl<'a> ClusterView<'a> {
         after.parked = None;
         let text = format!("keeps the data of {name}, which is saved as {}", manifest.key());
         Step::act(
-            TableEffect::write(change::operator_command(self.ctrl, after)),
+            TableEffect::Write(change::operator_command(self.ctrl, after)),
             ReasonCode::Salvaging,
             text,
         )

@@ -223,7 +223,7 @@ impl ClusterView<'_> {
             let fence = self.my_fence(Evidence::NeverRan, None);
             let change = change::fence_never_ran(self.seat_id, self.mine, self.owner()?, fence);
             let text = "fences its seat: no member ran there in this incarnation";
-            return Step::act(TableEffect::write(change), ReasonCode::Fencing, text);
+            return Step::act(TableEffect::Write(change), ReasonCode::Fencing, text);
         }
         self.publish_own_fence()
     }
@@ -234,7 +234,7 @@ impl ClusterView<'_> {
             let change =
                 change::fence_own(self.seat_id, self.mine, self.my_fence(Evidence::Consent, None));
             let text = "fences its seat: etcd is stopped, its data has diverged";
-            return Step::act(TableEffect::write(change), ReasonCode::Fencing, text);
+            return Step::act(TableEffect::Write(change), ReasonCode::Fencing, text);
         }
         let damaged = self.data_condition() == DataCondition::Damaged;
         if self.data_is_lost() && !damaged {
@@ -244,7 +244,7 @@ impl ClusterView<'_> {
             };
             let change = change::fence_own(self.seat_id, self.mine, fence);
             let text = "fences its seat: the member's data is lost";
-            return Step::act(TableEffect::write(change), ReasonCode::Fencing, text);
+            return Step::act(TableEffect::Write(change), ReasonCode::Fencing, text);
         }
         // The fence applies to the member that ran here, so another member's log does not count.
         let its_own = |id| {
@@ -280,7 +280,7 @@ impl ClusterView<'_> {
                 Fence { database: self.left_database(), ..self.my_fence(Evidence::DataLost, log) };
             let text = "fences its seat: the member's data is lost, etcd refuses a copy of it";
             let change = change::fence_own(self.seat_id, self.mine, fence);
-            return Step::act(TableEffect::write(change), ReasonCode::Fencing, text);
+            return Step::act(TableEffect::Write(change), ReasonCode::Fencing, text);
         }
         // What etcd refuses on another volume is not the member's data. The configurations in its log still count.
         let is_copy = self.data_condition() == DataCondition::VolumeAway;
@@ -297,7 +297,7 @@ impl ClusterView<'_> {
         let shown = refused.or_else(|| self.log_shown_before(self.seat_id)).filter(|_| unread);
         let fence = Fence { earlier_log: shown, ..self.my_fence(Evidence::Consent, log) };
         let change = change::fence_own(self.seat_id, self.mine, fence);
-        Step::act(TableEffect::write(change), ReasonCode::Fencing, text)
+        Step::act(TableEffect::Write(change), ReasonCode::Fencing, text)
     }
 
     /// Whether etcd refused so many copies of the data that it counts as lost
@@ -365,7 +365,7 @@ impl ClusterView<'_> {
         if self.is_rollback() && change::aborted(self.ctrl).request.is_none() {
             text += "; the rollback is dropped, so request it again if it is still needed";
         }
-        Step::act(TableEffect::write(change::abort(self.ctrl)), code, text)
+        Step::act(TableEffect::Write(change::abort(self.ctrl)), code, text)
     }
 
     pub(crate) fn is_attested_by_hand(&self, seat_id: SeatId) -> bool {
@@ -392,7 +392,7 @@ impl ClusterView<'_> {
         let log = log.filter(|_| !self.is_attested_by_hand(seat_id));
         let change = change::fence_attested(seat_id, record, self.ctrl, &machine, log);
         Step::act(
-            TableEffect::write(change),
+            TableEffect::Write(change),
             ReasonCode::Fencing,
             alloc::format!("fences {}: its machine was attested to be gone", self.name(seat_id)),
         )

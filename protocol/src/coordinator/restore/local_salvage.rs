@@ -13,8 +13,7 @@ use crate::{
     observation::{AlarmKind, LogSummary},
     reason::ReasonCode,
     registry::{
-        ApprovalReason, Evidence, Field, LocalSalvage, ObjectRef, Phase, SkippedSave, Upload,
-        WaitingFor,
+        ApprovalReason, Evidence, LocalSalvage, ObjectRef, Phase, SkippedSave, Upload, WaitingFor,
     },
     turn::{DataEffect, DraftEffect, Effect, Lane, TableEffect},
     vote::Health,
@@ -46,13 +45,10 @@ impl ClusterView<'_> {
     /// the local salvage is on record.
     pub(super) fn record_skipped_save(&self) -> Option<Step> {
         let skipped = SkippedSave { inc: self.ctrl.inc, revision: self.answer()?.revision };
-        let is_recorded = self.attributes().skipped_saves.get(&self.seat_id) >= Some(&skipped);
+        let is_recorded = self.mine.skipped_save >= Some(skipped);
         let owner = self.owner().filter(|_| !is_recorded && self.skips_saves())?;
         Step::act(
-            TableEffect::write_with(
-                change::skipped_save(self.seat_id, self.records, owner),
-                Field::SkippedSave(skipped).change(),
-            ),
+            TableEffect::Write(change::skipped_save(self.seat_id, self.mine, owner, skipped)),
             ReasonCode::Saving,
             "records that it saves no last snapshot, because a survivor goes first",
         )
@@ -91,7 +87,7 @@ impl ClusterView<'_> {
 
     /// The salvage on record that this machine has to upload.
     fn own_local(&self) -> Option<&LocalSalvage> {
-        let local = self.attributes().local.as_ref()?;
+        let local = self.ctrl.local.as_deref()?;
         (local.instance == self.core.me.instance
             && local.upload == Upload::Pending
             && !self.is_volume_away())
@@ -104,7 +100,7 @@ impl ClusterView<'_> {
         let stays =
             |it: &Manifest| it == made || (it.inc, it.last_entry()) > (made.inc, made.last_entry());
         (made.inc == self.ctrl.inc
-            && !self.attributes().local_salvage().is_some_and(stays)
+            && !self.ctrl.local_salvage().is_some_and(stays)
             && self.goes_first())
         .then_some(made)
     }
@@ -112,11 +108,10 @@ impl ClusterView<'_> {
     /// The steps of each agent.
     pub(crate) fn local_part(&self) -> Option<Step> {
         let owner = self.owner()?;
-        if self.core.survivor_first && !self.agrees(self.seat_id) {
-            let change = change::survivor_first(self.seat_id, self.records, owner);
-            let field = Field::SurvivorFirst(owner.nonce.clone()).change();
+        if self.policy().survivor_first && !self.agrees(self.seat_id) {
+            let change = change::survivor_first(self.seat_id, self.mine, owner);
             return Step::act(
-                TableEffect::write_with(change, field),
+                TableEffect::Write(change),
                 ReasonCode::AllWell,
                 "records that a survivor may go first",
             );
@@ -137,12 +132,8 @@ impl ClusterView<'_> {
     }
 
     fn record_local(&self, local: Option<LocalSalvage>, text: &'static str) -> Option<Step> {
-        let change = change::local_salvage(self.ctrl);
-        Step::act(
-            TableEffect::write_with(change, Field::Local(local).change()),
-            ReasonCode::Saving,
-            text,
-        )
+        let change = change::local_salvage(self.ctrl, local);
+        Step::act(TableEffect::Write(change), ReasonCode::Saving, text)
     }
 
     /// Rule 4.
@@ -201,7 +192,7 @@ impl ClusterView<'_> {
             it.attempt == self.ctrl.attempt && it.kind == Evidence::Consent && self.ctrl.opened
         });
         let log = fence.and_then(|it| Some((it.inc, it.log.as_ref()?.last_saved())));
-        log > self.attributes().local_salvage().map(|it| (it.inc, it.last_entry()))
+        log > self.ctrl.local_salvage().map(|it| (it.inc, it.last_entry()))
     }
 
     /// The upload takes turns with other work that keeps failing, for example for lack of space.
@@ -236,7 +227,7 @@ impl ClusterView<'_> {
         let is_overtaken = |it: &&LocalSalvage| {
             it.manifest.inc == self.ctrl.inc && self.newest_snapshot() >= Some(it.manifest.revision)
         };
-        let unused = || self.attributes().local.as_ref().filter(is_overtaken);
+        let unused = || self.ctrl.local.as_deref().filter(is_overtaken);
         let local = self.local_source().or_else(unused).filter(|it| !self.can_upload(it))?;
         if !self.is_at_rest() || !self.reaches_quorum() || !self.is_first_healthy() {
             return None;
@@ -268,7 +259,7 @@ impl ClusterView<'_> {
         let known = &self.core.known.local;
         let is_over = || {
             // A repaired lock table has lost the record of the file.
-            let may_be_source = self.attributes().local.is_none()
+            let may_be_source = self.ctrl.local.is_none()
                 && self.ctrl.source.as_ref().is_some_and(|it| it.object.is_some())
                 && self.newest_snapshot().is_none();
             // The volume may have come from the recorded machine.

@@ -113,7 +113,7 @@ impl<'a> ClusterView<'a> {
         if self.draft().is_some() && self.ctrl.phase != Phase::Fencing && self.reaches_quorum() {
             let text = "withdraws the draft of a restore, because etcd has a quorum";
             return Step::act(
-                TableEffect::write(change::draft(self.ctrl, None)),
+                TableEffect::Write(change::draft(self.ctrl, None)),
                 ReasonCode::Preparing,
                 text,
             );
@@ -198,7 +198,7 @@ impl<'a> ClusterView<'a> {
         );
         let draft = Plan::draft(self.ctrl.uid.clone(), inc, self.new_token(inc), seats, source);
         Step::act(
-            TableEffect::write(change::draft(self.ctrl, Some(draft))),
+            TableEffect::Write(change::draft(self.ctrl, Some(draft))),
             ReasonCode::Preparing,
             text,
         )

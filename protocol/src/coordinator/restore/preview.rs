@@ -86,7 +86,7 @@ impl ClusterView<'_> {
         }
         let text = if self.ctrl.leaving() == Some(seat_id) {
             "it is being removed"
-        } else if self.attributes().is_away_on_request(seat_id) {
+        } else if self.ctrl.is_away_on_request(seat_id) {
             "it is away"
         } else if self.policy().mode == Mode::Off {
             "it joins after `requorum replace`"

@@ -198,7 +198,7 @@ impl ClusterView<'_> {
         let owner = self.owner()?;
         let change = change::report(self.seat_id, self.mine, owner, restored);
         Step::act(
-            TableEffect::write(change),
+            TableEffect::Write(change),
             ReasonCode::Restoring,
             "reports its progress with the restore",
         )
@@ -254,7 +254,7 @@ impl ClusterView<'_> {
         let change = change::first_start(self.ctrl, self.seat_id, self.mine, self.owner()?, ran);
         let change = if begun { change::of_running_member(change) } else { change };
         Step::act(
-            TableEffect::write(change),
+            TableEffect::Write(change),
             ReasonCode::Starting,
             "records that this machine runs the member",
         )
@@ -441,7 +441,7 @@ impl ClusterView<'_> {
                 plan.source.revision
             );
             return Step::act(
-                TableEffect::write(change::replan(self.ctrl, plan, pin)),
+                TableEffect::Write(change::replan(self.ctrl, plan, pin)),
                 ReasonCode::Restoring,
                 text,
             );

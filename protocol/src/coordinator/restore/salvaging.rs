@@ -149,7 +149,7 @@ impl ClusterView<'_> {
     fn record_salvage(&self, manifest: Option<String>, text: &'static str) -> Option<Step> {
         let salvage = Salvage { attempt: self.ctrl.attempt, manifest };
         let change = change::record_salvage(self.seat_id, self.mine, salvage);
-        Step::act(TableEffect::write(change), ReasonCode::Salvaging, text)
+        Step::act(TableEffect::Write(change), ReasonCode::Salvaging, text)
     }
 
     // ------------------------------------------------------------ the leader
@@ -198,7 +198,7 @@ impl ClusterView<'_> {
         }
         if self.ctrl.parked.is_some() {
             let withdrawn = change::park(self.ctrl, None); // the question is out of date
-            return Step::act(TableEffect::write(withdrawn), ReasonCode::Salvaging, text);
+            return Step::act(TableEffect::Write(withdrawn), ReasonCode::Salvaging, text);
         }
         // The leader could not read this snapshot, but the other machine may have, and then it saves nothing.
         // So the leader tests it again.

@@ -28,12 +28,12 @@ pub(super) fn holds_log(salvage: &Manifest, log: &LogSummary) -> bool {
 impl<'a> ClusterView<'a> {
     /// Whether the last agent of a seat had the setting.
     pub(super) fn agrees(&self, seat_id: SeatId) -> bool {
-        let agreed = self.attributes().survivor_first.get(&seat_id);
-        self.records.seat(seat_id).owner.as_ref().is_some_and(|it| Some(&it.nonce) == agreed)
+        let record = self.records.seat(seat_id);
+        record.owner.as_ref().is_some_and(|it| Some(&it.nonce) == record.survivor_first.as_ref())
     }
 
     fn all_agree(&self) -> bool {
-        !self.attributes().survivor_first.is_empty()
+        self.records.seats.iter().any(|(_, it)| it.survivor_first.is_some())
             && self.ctrl.seats.iter().all(|it| self.agrees(it.id) || self.is_vacant(it.id))
     }
 
@@ -69,7 +69,7 @@ impl<'a> ClusterView<'a> {
         let is_able = self.shortage_of(only).is_none()
             && self.able_seats(None).iter().any(|it| it.id == only);
         // Rule 6 needs the record of a salvage that may be lost, so no other must replace it.
-        let follows_another = self.attributes().local.as_ref().is_some_and(|it| {
+        let follows_another = self.ctrl.local.as_deref().is_some_and(|it| {
             it.manifest.inc == ctrl.inc
                 && (it.manifest.taken_by != only || it.upload == Upload::Impossible)
         });
@@ -86,13 +86,13 @@ impl<'a> ClusterView<'a> {
 
     /// The local salvage that the next commit may use.
     pub(super) fn offered(&self) -> Option<&'a Manifest> {
-        let it = &self.attributes().local.as_ref().filter(|it| self.can_upload(it))?.manifest;
+        let it = &self.ctrl.local.as_deref().filter(|it| self.can_upload(it))?.manifest;
         (it.inc == self.ctrl.inc && self.sole_survivor() == Some(it.taken_by)).then_some(it)
     }
 
     /// Rule 3: the one seat that restores this source, if it is the local salvage.
     pub(super) fn restores_alone(&self, source: &RestoreSource) -> Option<SeatId> {
-        self.attributes().local.as_ref().filter(|it| is_source(it, source))?;
+        self.ctrl.local.as_deref().filter(|it| is_source(it, source))?;
         Some(self.offered()?.taken_by)
     }
 
@@ -113,7 +113,7 @@ impl<'a> ClusterView<'a> {
 
     /// The record of a local salvage from which the present incarnation was restored.
     pub(crate) fn local_source(&self) -> Option<&'a LocalSalvage> {
-        let (local, source) = self.attributes().local.as_ref().zip(self.ctrl.source.as_ref())?;
+        let (local, source) = self.ctrl.local.as_deref().zip(self.ctrl.source.as_ref())?;
         is_source(local, source).then_some(local)
     }
 
@@ -232,11 +232,11 @@ impl<'a> ClusterView<'a> {
             Some(_) => !self.ctrl.opened,
             None => it.manifest.inc == self.ctrl.inc,
         };
-        let local = self.attributes().local.as_ref().filter(is_current).map(|it| &it.manifest);
+        let local = self.ctrl.local.as_deref().filter(is_current).map(|it| &it.manifest);
         let kept = local.filter(|it| chosen.revision < it.revision).map(|it| it.taken_by);
         kept.or_else(|| {
             self.ctrl.seats.iter().map(|seat| seat.id).find(|id| {
-                self.attributes().skipped_saves.get(id).is_some_and(|it| {
+                self.records.seat(*id).skipped_save.is_some_and(|it| {
                     it.inc == self.ctrl.inc && !self.reaches(chosen.revision, it.revision)
                 })
             })

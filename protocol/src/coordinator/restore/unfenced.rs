@@ -26,7 +26,7 @@ impl ClusterView<'_> {
     /// for the agent checks no links, and so knows that only of its own node.
     fn ran_without_agent(&self, seat_id: SeatId) -> bool {
         let readiness = self.checks().and_then(|it| it.readiness.as_ref());
-        let is_here = self.core.observes && seat_id == self.seat_id && self.answer().is_some();
+        let is_here = self.policy().observes && seat_id == self.seat_id && self.answer().is_some();
         self.vote(seat_id).is_none()
             && (is_here
                 || readiness.is_some_and(|it| it.links.without_agent.contains_key(&seat_id)))

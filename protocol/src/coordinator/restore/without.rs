@@ -71,7 +71,7 @@ impl ClusterView<'_> {
 
     /// Makes a refusal for missing nodes temporary while this agent has yet to read its own first votes.
     fn unless_unheard(&self, refusal: Reason) -> Reason {
-        let is_starting = !self.core.observes
+        let is_starting = !self.policy().observes
             && self.vote(self.seat_id).is_none()
             && self.mine.owner.as_ref().is_some_and(|it| it.instance == self.core.me.instance);
         if is_starting

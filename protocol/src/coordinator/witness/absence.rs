@@ -40,8 +40,8 @@ impl ClusterView<'_> {
         };
         let mut witness = self.witness()?.clone();
         witness.away.remove(&seat_id);
-        let change = change::operator_command(ctrl, ctrl.clone());
-        Step::act(TableEffect::write_with(change, witness.written()), ReasonCode::Replacing, text)
+        let change = change::witness(ctrl, Some(witness));
+        Step::act(TableEffect::Write(change), ReasonCode::Replacing, text)
     }
 
     /// The third of three members, if only its agent is silent. It may be a learner, whose promotion would make three.
@@ -57,8 +57,7 @@ impl ClusterView<'_> {
         let (healthy, others): (Vec<_>, Vec<_>) =
             seats.partition(|id| ctrl.is_member(*id) && self.is_healthy(*id));
         let ([_, _], &[third]) = (&healthy[..], &others[..]) else { return None };
-        (is_allowed && self.vote(third).is_none() && !self.attributes().is_away(third))
-            .then_some(third)
+        (is_allowed && self.vote(third).is_none() && !self.ctrl.is_away(third)).then_some(third)
     }
 
     /// Rule 8. The healthy peer must answer, which shows that this agent's requests get through at all.
@@ -86,20 +85,17 @@ impl ClusterView<'_> {
             "records that {name} is away: it has been silent and unreachable for {} s",
             timers.replace.0 / 1000
         );
-        let change = change::operator_command(self.ctrl, self.ctrl.clone());
-        Step::act(TableEffect::write_with(change, witness.written()), ReasonCode::Replacing, text)
+        let change = change::witness(self.ctrl, Some(witness));
+        Step::act(TableEffect::Write(change), ReasonCode::Replacing, text)
     }
 
     fn stays(&self, seat_id: SeatId) -> bool {
-        self.ctrl.is_member(seat_id)
-            && self.is_healthy(seat_id)
-            && !self.attributes().is_away(seat_id)
+        self.ctrl.is_member(seat_id) && self.is_healthy(seat_id) && !self.ctrl.is_away(seat_id)
     }
 
     /// Whether a seat is away, and a voter that stays can remove its member.
     pub(crate) fn is_departing(&self, seat_id: SeatId) -> bool {
-        self.attributes().is_away(seat_id)
-            && self.ctrl.members.iter().any(|it| self.stays(it.seat_id))
+        self.ctrl.is_away(seat_id) && self.ctrl.members.iter().any(|it| self.stays(it.seat_id))
     }
 
     /// Rule 9: a removal can't be cancelled, so it must not begin on the last vote of a machine that has just failed.
@@ -113,7 +109,7 @@ impl ClusterView<'_> {
         let late = others
             .filter(|id| ![leaving, self.seat_id].contains(id) && self.is_healthy(*id))
             .find(is_old);
-        let name = self.name(late.filter(|_| self.attributes().is_away_on_request(leaving))?);
+        let name = self.name(late.filter(|_| self.ctrl.is_away_on_request(leaving))?);
         Step::wait(
             ReasonCode::Replacing,
             format!("waits for a new vote of {name} before a member is taken out"),
@@ -124,7 +120,7 @@ impl ClusterView<'_> {
     pub(crate) fn call_off_if_away(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
         let is_promoted = listed.iter().any(|it| Some(it.id) == op.added && !it.learner);
         let is_adding = op.stage == Stage::Removed || (op.stage.may_start() && !is_promoted);
-        (is_adding && self.attributes().is_away(op.seat_id)).then_some(())?;
+        (is_adding && self.ctrl.is_away(op.seat_id)).then_some(())?;
         let text = format!("cancels the new member of {}, which is away", self.name(op.seat_id));
         self.write_operation(self.called_off(op), text)
     }

@@ -11,7 +11,7 @@ use crate::{
     mutant::{self, Mutant},
     plan::RestoreSource,
     reason::ReasonCode,
-    registry::{ApprovalReason, FieldChange, NamedHalf, Phase, WaitingFor, Witness},
+    registry::{ApprovalReason, NamedHalf, Phase, WaitingFor, Witness},
     time::Span,
     turn::TableEffect,
     vote::Health,
@@ -21,7 +21,7 @@ use alloc::{format, string::String, vec::Vec};
 
 impl<'a> ClusterView<'a> {
     pub(crate) fn witness(&self) -> Option<&'a Witness> {
-        self.attributes().witness.as_ref()
+        self.ctrl.witness.as_deref()
     }
 
     /// Whether one half may be restored without the other.
@@ -56,7 +56,7 @@ impl<'a> ClusterView<'a> {
     /// Rule 1: the half that fails over in the open attempt, or that would in the next one.
     pub(crate) fn winning_half(&self) -> Option<Vec<SeatId>> {
         if self.ctrl.phase == Phase::Fencing {
-            return self.attributes().named_half(self.ctrl).map(Into::into);
+            return self.ctrl.named_half().map(Into::into);
         }
         self.half_to_name().filter(|_| allows_failover(self.ctrl))
     }
@@ -111,12 +111,12 @@ impl<'a> ClusterView<'a> {
     }
 
     /// What the write that begins an attempt adds to the record, and to its reason.
-    pub(crate) fn name_half(&self) -> Option<(FieldChange, String)> {
+    pub(crate) fn name_half(&self) -> Option<(Witness, String)> {
         let seats = self.half_to_name()?;
         let text =
             format!("; it will restore the cluster on {} alone", self.names(&seats).join(", "));
         let half = Some(NamedHalf { attempt: self.ctrl.attempt + 1, seats, is_withdrawn: false });
-        Some((Witness { half, ..self.witness()?.clone() }.written(), text))
+        Some((Witness { half, ..self.witness()?.clone() }, text))
     }
 
     pub(super) fn names(&self, seats: &[SeatId]) -> Vec<String> {
@@ -125,13 +125,13 @@ impl<'a> ClusterView<'a> {
 
     /// Rule 2: whether a seat takes no part in the open attempt.
     pub(crate) fn stands_by(&self, seat_id: SeatId) -> bool {
-        self.attributes().named_half(self.ctrl).is_some_and(|half| !half.contains(&seat_id))
+        self.ctrl.named_half().is_some_and(|half| !half.contains(&seat_id))
             && !mutant::is(Mutant::BothHalvesFence)
     }
 
     /// Rule 2: lets all voters fence if the named half can't finish alone.
     pub(crate) fn withdraw_half(&self, standing: &FenceStatus) -> Option<Step> {
-        let half = self.attributes().named_half(self.ctrl)?;
+        let half = self.ctrl.named_half()?;
         let is_fenced = half.iter().all(|id| !standing.missing.contains(id));
         let lacks_data = match self.ctrl.parked {
             None | Some(WaitingFor::Approval(ApprovalReason::Ask)) => false,
@@ -161,8 +161,9 @@ impl<'a> ClusterView<'a> {
             "lets all members be fenced, because the site of {} can't go on alone: {why}",
             self.names(half).join(", ")
         );
-        let change = change::park(self.ctrl, None);
-        Step::act(TableEffect::write_with(change, witness.written()), ReasonCode::Fencing, text)
+        let change =
+            change::park(self.ctrl, None).with_ctrl(|it| it.witness = Some(witness.into()));
+        Step::act(TableEffect::Write(change), ReasonCode::Fencing, text)
     }
 
     /// Rule 3: whether the fenced logs hold every write that is ever acknowledged, and none was given up.
@@ -198,7 +199,7 @@ impl<'a> ClusterView<'a> {
         let half = match self.terms().is_failover() {
             true => Some(fence::fence_status(self.ctrl, self.records).intact),
             false if self.ctrl.phase == Phase::Fencing => {
-                self.attributes().half_of_attempt(self.ctrl).map(Into::into)
+                self.ctrl.half_of_attempt().map(Into::into)
             }
             false => self.winning_half(),
         };
@@ -212,7 +213,7 @@ impl<'a> ClusterView<'a> {
         };
         let is_inside =
             |id| half.as_ref().map_or_else(|| self.ctrl.is_member(id), |it| it.contains(&id));
-        let is_present = |id| !self.attributes().is_away_on_request(id);
+        let is_present = |id| !self.ctrl.is_away_on_request(id);
         for stays in [&has_not_failed as &dyn Fn(SeatId) -> bool, &is_inside, &is_present] {
             if seats.iter().filter(|it| stays(it.id)).count() >= self.terms().min_nodes {
                 seats.retain(|it| stays(it.id));
@@ -275,13 +276,5 @@ impl<'a> ClusterView<'a> {
             && self.policy().mode == Mode::Automatic
             && silent.count() * 2 == self.ctrl.members.len();
         if gives_way { lin.times(2) } else { self.timers().fence }
-    }
-
-    /// What the commit of a failover adds to the record.
-    pub(crate) fn count_failover(&self) -> Option<FieldChange> {
-        let witness = self.witness().filter(|_| self.terms().is_failover())?;
-        Some(
-            Witness { failovers: witness.failovers.saturating_add(1), ..witness.clone() }.written(),
-        )
     }
 }

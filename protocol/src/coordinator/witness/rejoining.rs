@@ -68,9 +68,10 @@ impl ClusterView<'_> {
             return None;
         }
         let record = |witness: Witness, text| {
-            let after = ClusterRecord { intent: None, ..ctrl.clone() };
+            let after =
+                ClusterRecord { intent: None, witness: Some(witness.into()), ..ctrl.clone() };
             let change = change::operator_command(ctrl, after);
-            Step::act(TableEffect::write_with(change, witness.written()), ReasonCode::AllWell, text)
+            Step::act(TableEffect::Write(change), ReasonCode::AllWell, text)
         };
         let has_halves = ctrl.members.len().is_multiple_of(2);
         if !has_halves && !witness.sealed.is_empty() {

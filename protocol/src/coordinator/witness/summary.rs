@@ -51,7 +51,7 @@ impl ClusterView<'_> {
         let others = self.ctrl.seats.iter().map(|it| it.id).filter(|id| !lost.contains(id));
         let (left, missing): (Vec<_>, Vec<_>) = others.partition(|id| {
             self.ctrl.is_member(*id)
-                && !self.attributes().is_away(*id)
+                && !self.ctrl.is_away(*id)
                 && self.current_state(*id) == MemberState::Healthy
         });
         let voters = self.ctrl.members.len();
@@ -64,7 +64,7 @@ impl ClusterView<'_> {
             joining.or_else(|| self.why_no_failover(&left))
         } else if let Some(Step::Wait(delay)) = self.delay_promotion() {
             Some(delay.text.into())
-        } else if let Some(id) = missing.iter().find(|id| self.attributes().is_away(**id)) {
+        } else if let Some(id) = missing.iter().find(|id| self.ctrl.is_away(**id)) {
             Some(format!("{} is away", self.name(*id)))
         } else if let Some(id) = self.silent_member() {
             let (name, seconds) = (self.name(id), self.timers().replace.0 / 1000);

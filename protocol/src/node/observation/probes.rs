@@ -9,7 +9,7 @@ use crate::{
     coordinator::{ClusterState, ClusterStatus, MemberState, Outlook},
     observation::{EtcdStatus, MemberData, PersistentState},
     reason::{Reason, ReasonCode},
-    registry::{AddedFields, ClusterRecord, Records},
+    registry::{ClusterRecord, Records},
     turn::Command,
     vote::Health,
 };
@@ -20,7 +20,6 @@ pub const TWO_CLUSTERS: &str = "TWO_CLUSTERS";
 
 /// An etcd cluster that answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SeenCluster {
     /// Its id.
     pub id: ClusterId,
@@ -100,7 +99,6 @@ pub fn are_needed(status: &ClusterStatus) -> bool {
 
 /// What a member tells about itself even without a login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemberHeader {
     /// Its cluster.
     pub cluster_id: ClusterId,
@@ -143,10 +141,10 @@ impl Probes {
     }
 
     /// A round without answers, in which a member that was restored by hand also proves that its machine runs.
-    pub fn of(records: &Records, added: &AddedFields) -> Option<Self> {
+    pub fn of(records: &Records) -> Option<Self> {
         let ctrl = records.ctrl.as_ref()?;
         let diverged = ctrl.seats.iter().filter_map(|Seat { id, .. }| {
-            let (it, ran) = (added.diverged(records, *id)?, records.seat(*id).ran.as_ref()?);
+            let (it, ran) = (records.diverged(*id)?, records.seat(*id).ran.as_ref()?);
             (it.instance == ran.instance).then_some((*id, it.data.cluster_id, it.data.member_id))
         });
         Some(Self { diverged: diverged.collect(), ..Self::new(ctrl.clone()) })
@@ -282,7 +280,6 @@ impl Probes {
 
 /// What the members' answers show and the votes do not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProbeFindings {
     /// The members that run although their agents are silent, and whether each is part of a quorum.
     pub running: Vec<(String, bool)>,

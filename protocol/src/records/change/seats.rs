@@ -7,13 +7,13 @@ use crate::{
     mutant::{self, Mutant},
     observation::{LogSummary, MemberHost, MemberProgress, OperatorStop},
     registry::{
-        Attestation, Change, ClusterRecord, Evidence, Fence, Guard, Owner, RecordChange,
-        RestoreReport, Row, Salvage, SeatRecord,
+        Attestation, Change, ClusterRecord, Evidence, Fence, Guard, Listing, Owner, RecordChange,
+        RestoreReport, Row, Salvage, SeatRecord, SkippedSave,
     },
 };
 use alloc::{boxed::Box, string::String, vec, vec::Vec};
 
-fn slot_change(
+pub(super) fn slot_change(
     name: &'static str,
     seat_id: SeatId,
     before: &SeatRecord,
@@ -63,8 +63,19 @@ pub fn claim(
 /// Empties the record of an unused seat number, so that the next seat with this number inherits nothing.
 pub(crate) fn vacate(ctrl: &ClusterRecord, seat_id: SeatId, before: &SeatRecord) -> Change {
     assert!(ctrl.seat(seat_id).is_none(), "the record of a seat is never emptied");
-    let after =
-        SeatRecord { gen_: before.gen_ + 1, op_id: before.op_id.clone(), ..SeatRecord::default() };
+    // The other attributes name the machine or the process that they belong to.
+    let after = SeatRecord {
+        gen_: before.gen_ + 1,
+        owner: None,
+        ran: None,
+        attest: None,
+        fence: None,
+        salvage: None,
+        restore: None,
+        stopped: None,
+        reached: None,
+        ..before.clone()
+    };
     let checks = vec![(Row::Ctrl, number("v", ctrl.version))];
     Change { checks, ..slot_change("vacate", seat_id, before, number("gen", before.gen_), after) }
 }
@@ -348,4 +359,29 @@ pub fn record_file_system(
     let after =
         SeatRecord { ran: Some(MemberHost { fs: fs.into(), ..ran.clone() }), ..before.clone() };
     slot_change("moved", seat_id, before, Guard::All(witness), after)
+}
+
+/// Records that the seat's owner has `REQUORUM_RESTORE=survivor-first`.
+pub(crate) fn survivor_first(seat_id: SeatId, before: &SeatRecord, me: &Owner) -> Change {
+    let after = SeatRecord { survivor_first: Some(me.nonce.clone()), ..before.clone() };
+    slot_change("survivor first", seat_id, before, text("owner.nonce", &me.nonce.0), after)
+}
+
+/// Records that the seat's owner has left out the last snapshot before a fence.
+pub(crate) fn skipped_save(
+    seat_id: SeatId,
+    before: &SeatRecord,
+    me: &Owner,
+    skipped: SkippedSave,
+) -> Change {
+    let after = SeatRecord { skipped_save: Some(skipped), ..before.clone() };
+    slot_change("skipped save", seat_id, before, text("owner.nonce", &me.nonce.0), after)
+}
+
+/// Records where the cloud lists a machine. A late copy of a machine's first write can't undo its exclusion.
+pub(crate) fn listing(seat_id: SeatId, before: &SeatRecord, listing: Listing) -> Change {
+    let read = before.listed.as_ref();
+    let guard = read.map_or(Guard::Absent("listed"), |it| text("listed.instance", &it.instance.0));
+    let after = SeatRecord { listed: Some(listing), ..before.clone() };
+    slot_change("listed", seat_id, before, guard, after)
 }

@@ -2,30 +2,29 @@
 //!
 //! A withdrawal, a succession and a move are all claims of the seat, so at most one follows a sign-off.
 
-use super::{diverged::to_seat, seats, text};
+use super::{seats, text};
 use crate::{
     cluster::SeatId,
     mutant::{self, Mutant},
     observation::{MemberHost, MemberProgress},
     registry::{
-        Attestation, Change, ClusterRecord, Guard, Owner, RecordChange, Records, SeatRecord,
+        Attestation, Change, ClusterRecord, Guard, Owner, RecordChange, SeatRecord, VolumeRecord,
     },
 };
 use alloc::{vec, vec::Vec};
 
-/// Carries the sign-off of the seat's owner. It fails once any other process has claimed the seat. `reached` lets a later
+/// Records the sign-off of the seat's owner. It fails once any other process has claimed the seat. `reached` lets a later
 /// pod notice that the volume was put back to an older state.
 pub(crate) fn sign_off(
     seat_id: SeatId,
-    records: &Records,
+    before: &SeatRecord,
     owner: &Owner,
+    volume: VolumeRecord,
     reached: Option<MemberProgress>,
 ) -> Change {
-    let mut change = to_seat("sign off", seat_id, records, text("owner.nonce", &owner.nonce.0));
-    if let RecordChange::Seat { after, .. } = &mut *change.record {
-        after.reached = reached.or(after.reached);
-    }
-    change
+    let (volume, reached) = (Some(volume.into()), reached.or(before.reached));
+    let after = SeatRecord { volume, reached, ..before.clone() };
+    seats::slot_change("sign off", seat_id, before, text("owner.nonce", &owner.nonce.0), after)
 }
 
 /// The claim of the volume that has signed off.
@@ -63,8 +62,5 @@ pub(crate) fn move_volume(
     let mut change = Change { name: "move volume", ..seats::claim(seat_id, before, owner, None) };
     let may_take_over = Guard::All(seats::may_take_over(ctrl, before));
     change.guard = Guard::All(vec![change.guard, may_take_over]);
-    if let RecordChange::Seat { after, .. } = &mut *change.record {
-        after.ran = Some(ran);
-    }
-    change
+    change.with_seat(|after| after.ran = Some(ran))
 }

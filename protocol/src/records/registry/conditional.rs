@@ -32,6 +32,7 @@ pub struct Change {
 
 /// Which record changes, and how.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(clippy::large_enum_variant, reason = "a `Change` keeps it in a box")]
 pub enum RecordChange {
     /// The cluster record. `before` is `None` for a new cluster.
     Ctrl {
@@ -56,6 +57,24 @@ pub enum RecordChange {
         /// The new content.
         after: Saver,
     },
+}
+
+impl Change {
+    /// This write, with a further edit of the new cluster record.
+    pub(crate) fn with_ctrl(mut self, edit: impl FnOnce(&mut ClusterRecord)) -> Self {
+        if let RecordChange::Ctrl { after, .. } = &mut *self.record {
+            edit(after);
+        }
+        self
+    }
+
+    /// This write, with a further edit of the seat's new record.
+    pub(crate) fn with_seat(mut self, edit: impl FnOnce(&mut SeatRecord)) -> Self {
+        if let RecordChange::Seat { after, .. } = &mut *self.record {
+            edit(after);
+        }
+        self
+    }
 }
 
 impl RecordChange {

@@ -10,7 +10,7 @@ use core::fmt;
 
 /// The history that a seat's member had while it was part of the quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct RecordedOrigin {
+pub struct RecordedOrigin {
     pub(crate) inc: u64,
     pub(crate) cluster_id: ClusterId,
     pub(crate) member_id: MemberId,

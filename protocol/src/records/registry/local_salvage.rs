@@ -4,7 +4,7 @@ use crate::{cluster::Instance, manifest::Manifest};
 
 /// The attribute `local` of the cluster record: a salvage whose upload was put off (`docs/protocol/survivor-first.md`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct LocalSalvage {
+pub struct LocalSalvage {
     /// The machine that has the file.
     pub(crate) instance: Instance,
     pub(crate) manifest: Manifest,
@@ -21,7 +21,7 @@ pub(crate) enum Upload {
 
 /// The attribute `skipped_save` of a seat: the state of its member when it left out the last snapshot before a fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct SkippedSave {
+pub struct SkippedSave {
     pub(crate) inc: u64,
     pub(crate) revision: u64,
 }

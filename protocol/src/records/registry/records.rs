@@ -1,8 +1,8 @@
 //! All records of a cluster, as one consistent read of the lock table returned them.
 
-use super::{ClusterRecord, Salvage, SeatRecord};
+use super::{ClusterRecord, Diverged, LeftLog, RecordedOrigin, Salvage, SeatRecord};
 use crate::{
-    cluster::SeatId,
+    cluster::{Instance, SeatId},
     mutant::{self, Mutant},
     observation::{MemberHost, TableState},
     time::Span,
@@ -72,6 +72,53 @@ impl Records {
         self.seats.iter().filter_map(|(seat_id, record)| Some((*seat_id, record.salvage.as_ref()?)))
     }
 
+    /// The origins of all seats.
+    pub(crate) fn origins(&self) -> impl Iterator<Item = &RecordedOrigin> + Clone {
+        self.seats.iter().filter_map(|(_, record)| record.origin.as_ref())
+    }
+
+    /// All records of diverged data, including those that a restore has dealt with.
+    pub(crate) fn ever_diverged(&self) -> impl Iterator<Item = (SeatId, &Diverged)> {
+        self.seats.iter().filter_map(|(id, record)| Some((*id, record.diverged.as_deref()?)))
+    }
+
+    /// The record of a seat's diverged data, unless a restore has dealt with it or its machine is gone.
+    pub fn diverged(&self, seat_id: SeatId) -> Option<&Diverged> {
+        let (ctrl, record) = (self.ctrl.as_ref()?, self.seat(seat_id));
+        let diverged = record.diverged.as_deref()?;
+        let is_current = diverged.inc == ctrl.inc && ctrl.seat(seat_id).is_some();
+        (is_current && record.is_held_by(&diverged.instance, ctrl.inc)).then_some(diverged)
+    }
+
+    /// Why it proves nothing if the cloud does not list `machine` for an agent in the account and region `scope`.
+    pub fn why_not_gone_if_unlisted(
+        &self,
+        machine: &Instance,
+        scope: Option<&str>,
+    ) -> Option<&'static str> {
+        let mut listings = self.seats.iter().filter_map(|(_, record)| record.listed.as_ref());
+        match listings.find(|it| it.instance == *machine).map(|it| it.scope.as_deref()) {
+            None => Some("its agent has not recorded that the cloud lists it"),
+            Some(None) => Some("it has voted while the cloud did not list it"),
+            Some(its) => (its != scope).then_some("it is in another account or region"),
+        }
+    }
+
+    /// Whether the seat's owner has ended, and its volume starts no etcd before it has claimed the seat again.
+    pub fn has_signed_off(&self, seat_id: SeatId) -> bool {
+        let record = self.seat(seat_id);
+        let process = record.volume.as_ref().and_then(|it| it.signed_off.as_ref());
+        let owner = record.owner.as_ref().map(|it| &it.nonce);
+        process.is_some() && (process == owner || mutant::is(Mutant::OldSignOffCounts))
+    }
+
+    /// The log that the seat's member of the present incarnation had when it signed off.
+    pub(crate) fn left_log(&self, seat_id: SeatId) -> Option<&LeftLog> {
+        let (inc, record) = (self.ctrl.as_ref()?.inc, self.seat(seat_id));
+        let (log, ran) = (record.volume.as_ref()?.log.as_ref()?, record.ran.as_ref()?);
+        (log.inc == inc && ran.inc == inc && ran.instance == log.instance).then_some(log)
+    }
+
     /// Whether the machine that ran the seat's member of `inc`, or was to run it, is attested to be gone. The
     /// attestation does not cover a machine that claimed the seat later.
     pub fn is_attested(&self, seat_id: SeatId, inc: u64) -> bool {
@@ -94,5 +141,11 @@ static UNWRITTEN: SeatRecord = SeatRecord {
     restore: None,
     stopped: None,
     reached: None,
+    origin: None,
+    diverged: None,
+    survivor_first: None,
+    skipped_save: None,
+    listed: None,
+    volume: None,
     op_id: String::new(),
 };

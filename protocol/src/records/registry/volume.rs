@@ -11,7 +11,7 @@ pub(crate) const ITS_AGENT: &str = "its agent";
 
 /// Each claim of a pod's agent writes it anew.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct VolumeRecord {
+pub struct VolumeRecord {
     /// The Kubernetes cluster in which the seat was claimed.
     pub(crate) cluster: String,
     /// The process that has signed off. That counts only while it owns the seat.

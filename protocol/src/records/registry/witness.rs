@@ -5,7 +5,7 @@ use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 /// The attribute `witness` of the cluster record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Witness {
+pub struct Witness {
     pub(crate) prefer: Vec<SeatId>,
     pub(crate) half: Option<NamedHalf>,
     /// The sorted voters of the last seal.

@@ -20,7 +20,6 @@ use std::{
 
 /// A drill on hosts in which a whole site is lost, or what a control plane or a StatefulSet held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SiteDrill {
     /// Twenty failovers, whose history Porcupine checks.
     Alternating,

@@ -32,9 +32,6 @@ mod twice;
 mod upgrade;
 pub mod standalone;
 
-#[allow(deprecated)]
-pub use crate::compat::{PATRONI_ON_SITES, patroni_on_sites};
-
 pub use self::{
     downgrade::DowngradeSurvivor, mixed_agents::LeadingAgent, moved::MembersChange,
     operator::OperatorDrill, patroni::PatroniDrill, prepared::Preparation,

@@ -8,7 +8,6 @@ type Steps = fn(&mut TestCluster) -> Pin<Box<dyn Future<Output = Result<(), Trou
 
 /// A drill with a name of its own.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub struct Standalone {
     /// As on the command line.
     pub name: &'static str,

@@ -22,7 +22,7 @@ use protocol::{
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{EntryId, InstanceState, NodeObservation},
     plan::Plan,
-    registry::{AddedFields, Change, ClusterRecord, RecordChange, Records, RestoreSource},
+    registry::{Change, ClusterRecord, RecordChange, Records, RestoreSource},
     source,
     time::Span,
     turn::{
@@ -56,7 +56,6 @@ impl ModelAgent {
 /// What a turn reads.
 pub(super) struct TurnView<'a> {
     pub(super) records: &'a Arc<Records>,
-    pub(super) added: &'a Arc<AddedFields>,
     /// Whether a quorum answers the agent's own member.
     pub(super) has_quorum: bool,
     pub(super) votes: &'a [Vote],
@@ -98,7 +97,7 @@ impl TurnView<'_> {
         if self.conditions == TurnConditions::NoStores {
             return failed(FailureKind::Unavailable);
         }
-        Outcome::Records(Arc::clone(self.records), Arc::clone(self.added))
+        Outcome::Records(Arc::clone(self.records))
     }
 
     /// The cloud's answer about these machines.
@@ -142,13 +141,6 @@ impl TurnState<'_> {
         let turn = self.agent.core.read_and_decide(view.command.clone(), view.read_records(), look);
         self.run_effects(view, &mut effects_of(turn).collect());
         self.agent.pending.sort_by_key(Effect::lane);
-        for effect in &mut self.agent.pending {
-            // Only witness mode, survivor first and pods need the attributes, which would multiply the states.
-            if let Effect::Table(TableEffect::Write { field, .. }) = effect {
-                let is_needed = view.survivor_first || view.peers_have_quorum.is_some();
-                field.take_if(|_| !view.added.has_witness() && !is_needed);
-            }
-        }
         self.agent.core.end_turn();
     }
 
@@ -180,10 +172,6 @@ impl TurnState<'_> {
     }
 
     /// The outcome of an effect that is done within the turn; `None`: it is performed later.
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "the arms name each effect of the lock table"
-    )]
     fn answer(&mut self, view: &TurnView<'_>, effect: &Effect) -> Option<Outcome> {
         let outcome = match effect {
             Effect::Table(TableEffect::ReadRecords) => view.read_records(),
@@ -207,10 +195,10 @@ impl TurnState<'_> {
                 self.requested.push(effect.clone());
                 self.change_machine(change)
             }
-            Effect::Table(TableEffect::Write { change, .. }) if !view.allows(change) => {
+            Effect::Table(TableEffect::Write(change)) if !view.allows(change) => {
                 failed(FailureKind::Unavailable)
             }
-            Effect::Table(TableEffect::Write { .. }) => return None,
+            Effect::Table(TableEffect::Write(_)) => return None,
             Effect::Data(effect) => self.work_on_data(view, effect),
             Effect::Draft(effect) => self.work_on_draft(effect),
             Effect::Etcd(EtcdEffect::ReadThroughPeers(..)) => {
@@ -218,7 +206,6 @@ impl TurnState<'_> {
             }
             Effect::Etcd(call) => self.call_etcd(view, call)?,
             Effect::ReadInstanceStates(doubted) => view.instance_states(doubted),
-            _ => unreachable!("{effect:?} is not modelled"),
         };
         Some(outcome)
     }
@@ -245,7 +232,6 @@ impl TurnState<'_> {
                 Outcome::Catalogue(self.bucket.values().filter(of).cloned().collect())
             }
             DataEffect::Verify(source) => self.verify(source),
-            _ => unreachable!("{effect:?} is not modelled"),
         }
     }
 
@@ -279,7 +265,6 @@ impl TurnState<'_> {
             }
             EtcdEffect::PingMember(..) => unreachable!("no machine moves in the model"),
             EtcdEffect::ReadThroughPeers(..) => unreachable!("it needs no member of its own"),
-            _ => unreachable!("{call:?} is not modelled"),
         }
     }
 
@@ -324,7 +309,6 @@ impl TurnState<'_> {
                 (keep.map(|plan| plan.short()), *with_local)
             }
             DraftEffect::Prepare(_) => (None, false),
-            _ => unreachable!("{effect:?} is not modelled"),
         };
         if let Some(disk) = &mut self.machine.volume {
             disk.restored.retain(|name, _| Some(name) == keep.as_ref());

@@ -196,14 +196,13 @@ fn pod_may_start(machine: &ModelMachine, ctrl: &ClusterRecord) -> bool {
         let starter = Starter::Pod { joins: true, ran_at_setup: false, agent_agrees };
         starts(&StartFacts::new(starter, &machine.instance, &data, &state))
     };
-    let (records, added) =
-        (Records { ctrl: Some(ctrl.clone()), ..Records::default() }, Default::default());
+    let records = Records { ctrl: Some(ctrl.clone()), ..Records::default() };
     let node = ctrl.seats.iter().find(|seat| usize::from(seat.id.0) == machine.seat);
     let agent_agrees = node.is_some_and(|node| {
         let mut facts =
             StartFacts::new(Starter::Gate { joins: true }, &machine.instance, &data, &state);
         (facts.name, facts.configured) = (&node.name, &ctrl.seats);
-        facts.table = Table::Read(&records, &added);
+        facts.table = Table::Read(&records);
         starts(&facts)
     });
     !machine.gone && (pod(false) || (agent_agrees && pod(true)))

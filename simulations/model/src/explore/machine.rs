@@ -226,7 +226,6 @@ impl ModelMachine {
             MachineEffect::StoreSignOff(marker) => self.signed_off.clone_from(marker),
             MachineEffect::ReadLog => {}
             MachineEffect::StoreHold(_) => unreachable!("no data diverges in the model"),
-            _ => unreachable!("{effect:?} is not modelled"),
         }
         true
     }

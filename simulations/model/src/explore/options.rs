@@ -45,7 +45,7 @@ impl World {
         let agent = self.agents.get(state.agents[at]);
         for (index, effect) in agent.pending.iter().enumerate() {
             into.push(Action::Perform(at, index));
-            if matches!(effect, Effect::Table(TableEffect::Write { .. })) && state.under_way == 0 {
+            if matches!(effect, Effect::Table(TableEffect::Write(_))) && state.under_way == 0 {
                 into.extend(left.has(FaultKind::LateWrite).then_some(Action::GiveUp(at, index)));
                 into.extend(
                     left.has(FaultKind::RepeatedWrite).then_some(Action::PerformTwice(at, index)),

@@ -49,7 +49,7 @@ impl SubModel {
 impl World {
     pub(super) fn has_signed_off(&self, state: &State, at: usize) -> bool {
         let seat_id = SeatId(self.machine(state, at).seat as u8);
-        self.tables.added(state.table).has_signed_off(self.records(state), seat_id)
+        self.records(state).has_signed_off(seat_id)
     }
 
     pub(super) fn peers_have_quorum(&self, state: &State, at: usize) -> Option<bool> {

@@ -8,16 +8,16 @@ use protocol::{
     cluster::Digest,
     manifest::Manifest,
     plan::Plan,
-    registry::{AddedFields, Change, FieldChange, Guard, ObjectRef, Records, WriteOutcome},
+    registry::{Change, Guard, ObjectRef, Records, WriteOutcome},
     wire,
 };
 use std::sync::Arc;
 
 /// All tables that have occurred, and the result of each write to each of them.
 pub(super) struct Tables {
-    records: Interned<(Arc<Records>, Arc<AddedFields>)>,
+    records: Interned<Arc<Records>>,
     rows: Vec<wire::InMemoryTable>,
-    pub(super) changes: Interned<(Change, Option<FieldChange>)>,
+    pub(super) changes: Interned<Change>,
     checked: Memo<(u32, u32), (u32, WriteOutcome)>,
 }
 
@@ -33,11 +33,7 @@ impl Tables {
 
     /// The records of a table.
     pub(super) fn records(&self, table: u32) -> &Arc<Records> {
-        &self.records.get(table).0
-    }
-
-    pub(super) fn added(&self, table: u32) -> &Arc<AddedFields> {
-        &self.records.get(table).1
+        self.records.get(table)
     }
 
     /// Adds a table with these records.
@@ -55,8 +51,7 @@ impl Tables {
 
     fn number(&mut self, rows: wire::InMemoryTable) -> u32 {
         let records = wire::parse_records(rows.read()).expect("the table can parse what it wrote");
-        let added = wire::parse_added(rows.read()).expect("the table can parse what it wrote");
-        let number = self.records.put((Arc::new(records), Arc::new(added)));
+        let number = self.records.put(Arc::new(records));
         if number as usize > self.rows.len() {
             self.rows.push(rows);
         }
@@ -69,8 +64,7 @@ impl Tables {
             return *checked;
         }
         let mut rows = self.rows[table as usize - 1].clone();
-        let (write, field) = &**self.changes.get(change);
-        let tagged = wire::changed(write, "the explorer's").with_field(field.as_ref());
+        let tagged = wire::changed(self.changes.get(change), "the explorer's");
         let written = rows.write(&tagged);
         let after =
             if written == WriteOutcome::Applied { self.number(untagged(&rows)) } else { table };

@@ -58,7 +58,7 @@ impl World {
     }
 
     fn local_source(&self, state: &State, ctrl: &ClusterRecord) -> Option<&Manifest> {
-        let local = self.tables.added(state.table).local_salvage()?;
+        let local = self.ctrl(state).local_salvage()?;
         (ctrl.source.as_ref()?.object.as_ref()?.sha256 == local.sha256).then_some(local)
     }
 

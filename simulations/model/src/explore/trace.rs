@@ -39,7 +39,7 @@ impl World {
 
     fn effect(&self, state: &State, at: usize, index: usize) -> String {
         let effect = &self.agents.get(state.agents[at]).pending[index];
-        if let Effect::Table(TableEffect::Write { change, .. }) = effect {
+        if let Effect::Table(TableEffect::Write(change)) = effect {
             return name(change);
         }
         format!("\"{}\"", effect.name())

@@ -93,7 +93,7 @@ impl World {
     /// Applies the agent's write to its own seat's record at once.
     fn write_own_seat(&mut self, before: SearchStep<State>, at: usize) -> After {
         let agent = self.agents.get(before.state.agents[at]);
-        let of_seat = |effect: &Effect| matches!(effect, Effect::Table(TableEffect::Write { change, .. }) if matches!(change.record.row(), Row::Seat(_)));
+        let of_seat = |effect: &Effect| matches!(effect, Effect::Table(TableEffect::Write(change)) if matches!(change.record.row(), Row::Seat(_)));
         match agent.pending.iter().position(of_seat) {
             Some(index) => self.perform(&before.state, at, index),
             None => Some(before),
@@ -152,12 +152,11 @@ impl World {
             return *change;
         }
         let agent = self.agents.get(state.agents[at]);
-        let change =
-            if let Effect::Table(TableEffect::Write { change, field }) = &agent.pending[index] {
-                Some((change.clone(), field.clone()))
-            } else {
-                None
-            };
+        let change = if let Effect::Table(TableEffect::Write(change)) = &agent.pending[index] {
+            Some(change.clone())
+        } else {
+            None
+        };
         let number = change.map(|change| self.tables.changes.put(change));
         self.pending_writes.insert(key, number);
         number

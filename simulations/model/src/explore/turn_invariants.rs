@@ -7,6 +7,7 @@ use super::{
 use protocol::{
     cluster::quorum,
     registry::Phase,
+    registry::{ClusterRecord, RecordChange},
     turn::{Effect, MachineEffect, TableEffect},
     vote::Health,
 };
@@ -39,25 +40,22 @@ pub(super) fn broken_by(
     let lost = view.votes.iter().filter(|vote| vote.health == Health::DataLost).count();
     let may_wait = ctrl.members.len().saturating_sub(lost) >= quorum(ctrl.members.len());
     for effect in &turn.requested {
-        let begins = matches!(effect, Effect::Table(TableEffect::Write { change: it, .. }) if it.name == "start fencing");
+        let begun = begun_attempt(effect);
         let is_split = view.votes.iter().filter(|it| it.health == Health::NoQuorum).count()
             == ctrl.members.len();
-        if begins
-            && is_split
+        if is_split
             && view.answering.is_none()
-            && view.added.has_witness()
-            && matches!(effect, Effect::Table(TableEffect::Write { field: None, .. }))
+            && begun.is_some_and(|it| it.has_witness() && it.witness == ctrl.witness)
         {
             return Some(NO_HALF);
         }
-        if begins && view.only_early && may_wait {
+        if begun.is_some() && view.only_early && may_wait {
             return Some(TOO_EARLY);
         }
         if let Effect::Machine(MachineEffect::WriteFenceMarker(marker)) = effect {
             let known = before.marker().is_some_and(|kept| kept >= *marker);
-            let stands_by = view
-                .added
-                .named_half(ctrl)
+            let stands_by = ctrl
+                .named_half()
                 .is_some_and(|half| half.iter().all(|id| usize::from(id.0) != before.seat));
             if stands_by && marker.attempt == ctrl.attempt {
                 return Some(OTHER_HALF);
@@ -90,4 +88,11 @@ pub(super) fn broken_by(
         volume.map_or(0, |volume| volume.aside.len() + usize::from(volume.member.is_some()))
     };
     (kept(&turn.machine) < kept(before)).then_some(PRESERVED)
+}
+
+/// The cluster record after `effect`, if that begins an attempt.
+fn begun_attempt(effect: &Effect) -> Option<&ClusterRecord> {
+    let Effect::Table(TableEffect::Write(change)) = effect else { return None };
+    let RecordChange::Ctrl { after, .. } = &*change.record else { return None };
+    (change.name == "start fencing").then_some(after)
 }

@@ -143,22 +143,25 @@ impl World {
         let mut state = self.first.clone();
         let site =
             Vec::from_iter(self.seats[..self.sub.members / 2].iter().map(|it| it.name.clone()));
-        let (added, shrinks) = (self.tables.added(state.table), self.sub.members == 3);
-        let (change, addition) =
-            witness::enable(self.ctrl(&state), added, &site, shrinks, |_| true)
-                .expect("it is idle");
-        let write = self.tables.changes.put((change, Some(addition)));
+        let shrinks = self.sub.members == 3;
+        let change = witness::enable(self.ctrl(&state), &site, shrinks).expect("it is idle");
+        let write = self.tables.changes.put(change);
         state.table = self.tables.write(state.table, write).0;
         if self.sub.removes() && !shrinks {
             let machine = self.machine(&state, 1);
             let (instance, nonce) = (machine.instance.clone(), machine.nonce.clone());
             let name = self.seats[1].name.clone();
-            let me = Identity { instance, nonce, name, boot_id: String::new(), location: None };
-            let added = self.tables.added(state.table);
-            let (change, addition) =
-                away::announce(self.ctrl(&state), self.records(&state), added, &me)
-                    .expect("it is idle");
-            let write = self.tables.changes.put((change, Some(addition)));
+            let me = Identity {
+                instance,
+                nonce,
+                name,
+                boot_id: String::new(),
+                location: None,
+                signed_off: None,
+            };
+            let change =
+                away::announce(self.ctrl(&state), self.records(&state), &me).expect("it is idle");
+            let write = self.tables.changes.put(change);
             state.table = self.tables.write(state.table, write).0;
         }
         let alone = vec![self.ctrl(&state).members[0].id];
@@ -183,8 +186,8 @@ impl World {
 
     /// S32.
     pub(super) fn check_absence(&self, state: &State) -> Option<&'static str> {
-        let (op, added) = (self.ctrl(state).op.as_ref()?, self.tables.added(state.table));
-        let refills = op.removed.is_none() && added.is_away(op.seat_id);
+        let op = self.ctrl(state).op.as_ref()?;
+        let refills = op.removed.is_none() && self.ctrl(state).is_away(op.seat_id);
         refills.then_some(REFILLED).or_else(|| (self.sub.name == AGENT_OFF).then_some(TAKEN_OUT))
     }
 

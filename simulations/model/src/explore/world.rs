@@ -282,6 +282,8 @@ impl World {
             min_members: (self.sub.breaks || self.sub.restores_on_one_node()).then_some(1),
             prepares: self.sub.bounds.drafts > 0,
             cloud: if terminates { CloudTrust::Terminated } else { CloudTrust::Off },
+            survivor_first: self.sub.has_survivor_first(),
+            pod: self.sub.has_pods().then(|| crate::world::pod_settings("k")),
             ..Policy::new(PATIENT, self.seats.clone(), false)
         };
         let me = Identity {
@@ -290,12 +292,9 @@ impl World {
             name: seat_name(machine.seat),
             boot_id: String::new(),
             location: None,
+            signed_off: machine.signed_off.clone(),
         };
-        let mut core =
-            Coordinator::new(policy, me).with_survivor_first(self.sub.has_survivor_first());
-        if self.sub.has_pods() {
-            core = core.in_pod(crate::world::pod_settings("k"), machine.signed_off.clone());
-        }
+        let mut core = Coordinator::new(policy, me);
         core.end_turn();
         self.agents.put(ModelAgent { core, pending: Vec::new(), is_ending: false })
     }
@@ -318,7 +317,7 @@ impl World {
     }
 
     pub(super) fn change(&self, number: u32) -> &Change {
-        &self.tables.changes.get(number).0
+        self.tables.changes.get(number)
     }
 
     /// Lets the agent on machine `at` take a turn. Equal input is computed only once.
@@ -364,7 +363,6 @@ impl World {
         };
         let view = TurnView {
             records,
-            added: self.tables.added(key.table),
             has_quorum: key.has_quorum,
             votes: &votes,
             conditions: key.conditions,

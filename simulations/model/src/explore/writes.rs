@@ -155,8 +155,7 @@ impl World {
         let pin = new.source.as_ref()?.object.as_ref()?;
         let bucket = self.buckets.get(before.bucket);
         let is_it = |manifest: &&Manifest| (manifest.sha256, manifest.inc) == (pin.sha256, old.inc);
-        let Some(chosen) =
-            bucket.values().chain(self.tables.added(before.table).local_salvage()).find(is_it)
+        let Some(chosen) = bucket.values().chain(self.ctrl(before).local_salvage()).find(is_it)
         else {
             return Some(LINEAGE);
         };

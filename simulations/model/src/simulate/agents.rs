@@ -5,7 +5,7 @@ use super::{Call, ScheduledEvent, Sim, perform::changes_a_store};
 use crate::simulate::{late_answers::Answer, windows::ReadVotes};
 use protocol::{
     checks::Check,
-    coordinator::Coordinator,
+    coordinator::{Coordinator, Policy},
     observation::{AttemptId, LogState, ProbeResult, TableState},
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Records},
@@ -71,12 +71,8 @@ impl Sim {
         }
         self.count += 1;
         let process = self.count;
-        let coordinator =
-            Coordinator::new(here.policy(&self.policy), self.identity(machine, process));
-        let coordinator =
-            self.checking(coordinator, machine).with_survivor_first(self.seed.has_survivor_first());
-        let coordinator = coordinator.with_early_replacement(self.seed.replaces_early());
-        let coordinator = self.in_pod(coordinator, machine);
+        let policy = Policy { checks: self.checks_of(machine), ..here.policy(&self.policy) };
+        let coordinator = Coordinator::new(policy, self.identity(machine, process));
         let wake_at = self.now;
         let reasons = Vec::new();
         let (vote, read) = (None, None);
@@ -149,14 +145,14 @@ impl Sim {
         let Some(index) = self.agent(process) else { return };
         let Some(answer) = self.continue_seal(index, lane, asked, answer) else { return };
         let mut outcome = self.resolve(answer.result);
-        if let Outcome::Records(records, _) = &mut outcome {
+        if let Outcome::Records(records) = &mut outcome {
             self.note_table_state(index, records);
         }
         let machine = self.agents[index].machine;
         let linearizable =
             self.machines[machine].login_refused.is_some() && self.is_linearizable(machine);
         let agent = &mut self.agents[index];
-        if let Outcome::Records(records, _) = &outcome {
+        if let Outcome::Records(records) = &outcome {
             (agent.read, agent.read_at) = (Some(Arc::clone(records)), self.now);
             (agent.read_asked, agent.read_another_log) = (asked, answer.shows_another_log);
         }

@@ -139,7 +139,7 @@ impl Sim {
             Ok(None) => "repair-table: nothing here is later".to_owned(),
             Ok(Some(change)) => {
                 let tag = self.table.tag();
-                format!("repair-table: {:?}", self.write(&uid, &change, None, &tag))
+                format!("repair-table: {:?}", self.write(&uid, &change, &tag))
             }
             Err(reason) => self.fall_back(&reason),
         };

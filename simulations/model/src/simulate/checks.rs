@@ -5,7 +5,7 @@ use super::{ScheduledEvent, Sim};
 use protocol::{
     checks::{Check, CheckInput, CheckKind, CheckReport, CheckResult, Fault, NodeKeys, PeerPort},
     cluster::{SeatId, quorum},
-    coordinator::{AgentReports, Coordinator},
+    coordinator::{AgentReports, CheckPolicy},
     manifest::Manifest,
     reason::{Reason, ReasonCode},
     snapshot_checks,
@@ -55,15 +55,13 @@ pub(super) struct Backups {
 const LOOK_TIMEOUT: u64 = 120_000;
 
 impl Sim {
-    pub(super) fn checking(&self, coordinator: Coordinator, machine: usize) -> Coordinator {
-        if !self.seed.has_checks() || self.backups.is_unchecked {
-            return coordinator;
-        }
+    pub(super) fn checks_of(&self, machine: usize) -> Option<CheckPolicy> {
         let own = Vec::from_iter(u32::try_from(machine).ok().filter(|_| self.backups.has_own_keys));
-        let interval = Span(INTERVAL * self.options.pace.stretch());
-        let coordinator = coordinator.with_checks(interval, NodeKeys::new(own.clone(), own));
-        let is_on = self.seed.has_profile() && !self.backups.needs_no_evidence;
-        if is_on { coordinator.with_readiness() } else { coordinator }
+        (self.seed.has_checks() && !self.backups.is_unchecked).then(|| CheckPolicy {
+            interval: Span(INTERVAL * self.options.pace.stretch()),
+            keys: NodeKeys::new(own.clone(), own),
+            of_node: self.seed.has_profile() && !self.backups.needs_no_evidence,
+        })
     }
 
     /// The answer with these votes, and the reports in all of them.

@@ -9,7 +9,7 @@ use crate::world::{
 use protocol::{
     cluster::{ClusterId, Digest, MemberId, SeatId, blocking},
     divergence::{DIVERGED, node_source},
-    registry::{AddedFields, Change, ClusterRecord, RecordChange, Records},
+    registry::{Change, ClusterRecord, RecordChange, Records},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -196,8 +196,7 @@ impl Sim {
     }
 
     fn has_diverged_record(&self, seat_id: SeatId) -> bool {
-        let added = self.table.added(self.bucket.uid().unwrap_or_default());
-        added.diverged(&self.records(), seat_id).is_some()
+        self.records().diverged(seat_id).is_some()
     }
 
     /// Whether the restore that ends `old` sets this machine's data aside at an operator's choice, with a snapshot of it.
@@ -236,22 +235,15 @@ impl Sim {
             .collect()
     }
 
-    /// Checks a write that was applied to `before` and `added`.
-    pub(super) fn check_branches(
-        &mut self,
-        change: &Change,
-        has_addition: bool,
-        before: &Records,
-        added: &AddedFields,
-    ) {
+    /// Checks a write that was applied to `before`.
+    pub(super) fn check_branches(&mut self, change: &Change, before: &Records) {
         match &*change.record {
             RecordChange::Seat { after, .. } if change.name == "origin" => {
                 self.branches.origins.extend(after.ran.as_ref().map(|ran| ran.member_id));
             }
             RecordChange::Seat { seat_id, .. }
-                if has_addition
-                    && self.branches.all.is_empty()
-                    && added.diverged(before, *seat_id).is_none()
+                if self.branches.all.is_empty()
+                    && before.diverged(*seat_id).is_none()
                     && self.has_diverged_record(*seat_id) =>
             {
                 self.fail(
@@ -271,13 +263,17 @@ impl Sim {
                     self.branches.unrecorded = None;
                 }
                 let recorded = (0..self.machines.len())
-                    .filter(|at| added.diverged(before, self.seat_of(*at)).is_some());
+                    .filter(|at| before.diverged(self.seat_of(*at)).is_some());
                 let recorded =
                     Vec::from_iter(recorded.filter_map(|at| Some((at, self.branch_at(at)?))));
-                if has_addition {
+                // A repeated command leaves the confirmation as it is.
+                let is_asked = (new.request.is_some() && new.request != old.request)
+                    || (new.op.is_some() && old.op.is_none());
+                let is_repeated = change.name == "operator" && is_asked && new.confirmed.is_some();
+                if new.confirmed != old.confirmed || is_repeated {
                     let seats = old.seats.iter().map(|it| it.id);
                     self.branches.confirmed_seats =
-                        seats.filter(|id| added.diverged(before, *id).is_some()).collect();
+                        seats.filter(|id| before.diverged(*id).is_some()).collect();
                     self.branches.kept = new.request.as_ref().and_then(|it| it.source.clone());
                     self.confirm(&recorded, new);
                 } else if new.inc > old.inc {

@@ -2,11 +2,7 @@
 //! meanwhile, and what a read of several rows shows if they change in between.
 
 use super::Sim;
-use protocol::{
-    cluster::ClusterId,
-    registry::{AddedFields, Records},
-    turn::Outcome,
-};
+use protocol::{cluster::ClusterId, registry::Records, turn::Outcome};
 use std::sync::Arc;
 
 /// An answer on its way.
@@ -27,7 +23,7 @@ pub(super) enum Deferred {
     /// The result is `then` if the entry at `index` and `term` was committed, else a timeout.
     Proposed { cluster: ClusterId, index: usize, term: u64, then: Outcome },
     /// The rows as they were. Some are read again when the answer arrives.
-    Torn { uid: String, records: Arc<Records>, added: Arc<AddedFields> },
+    Torn { uid: String, records: Arc<Records> },
 }
 
 impl Sim {
@@ -38,11 +34,7 @@ impl Sim {
                 let done = self.history.is_committed(cluster, index, term);
                 if done { then } else { Outcome::unavailable("etcd did not answer in time") }
             }
-            Deferred::Torn { uid, mut records, added } => {
-                // A row's added attributes are never from another moment than the rest of it.
-                if self.seed.is_extended() && added != self.table.added(&uid) {
-                    return Outcome::Records(records, added);
-                }
+            Deferred::Torn { uid, mut records } => {
                 let now = self.table.records(&uid);
                 let torn = Arc::make_mut(&mut records);
                 if self.rng.bool() {
@@ -58,7 +50,7 @@ impl Sim {
                     }
                 }
                 torn.seats.sort_by_key(|(seat_id, _)| *seat_id);
-                Outcome::Records(records, added)
+                Outcome::Records(records)
             }
         }
     }

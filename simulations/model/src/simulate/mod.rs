@@ -73,7 +73,7 @@ use protocol::{
     coordinator::Policy,
     limits::SLOTS_MAX,
     observation::{Alarm, TableState},
-    registry::{Change, FieldChange, Records},
+    registry::{Change, Records},
     time::Moment,
     turn::{Effect, Lane},
 };
@@ -115,7 +115,6 @@ enum ScheduledEvent {
 struct LateWrite {
     uid: String,
     change: Change,
-    field: Option<FieldChange>,
     tag: String,
 }
 
@@ -199,6 +198,9 @@ fn policy(seed: Seed, options: &Options, seats: Vec<Seat>) -> Policy {
         exports: seed.has_checks(),
         cloud: options.cloud,
         joins: seed.has_turnover() && options.seed.is_multiple_of(2),
+        survivor_first: seed.has_survivor_first(),
+        replaces_early: seed.replaces_early(),
+        pod: seed.has_pods().then(|| crate::world::pod_settings("k")),
         ..Policy::new(options.timers(), seats, true)
     }
 }
@@ -357,7 +359,7 @@ impl Sim {
             }
             ScheduledEvent::CheckEnds { process, check } => self.end_check(process, check),
             ScheduledEvent::LateWrite(late) => {
-                self.write(&late.uid, &late.change, late.field.as_ref(), &late.tag);
+                self.write(&late.uid, &late.change, &late.tag);
             }
             ScheduledEvent::RaftRound => self.raft_round(),
             ScheduledEvent::Message { to, message } => self.deliver(to, *message),

@@ -23,8 +23,7 @@ impl Sim {
         if pace.is_none_or(|pace| pace == AgentPace::Fast) {
             return;
         }
-        if matches!(effect, Effect::Table(TableEffect::Write { change, .. }) if rests_on_silence(change))
-        {
+        if matches!(effect, Effect::Table(TableEffect::Write(change)) if rests_on_silence(change)) {
             self.fail(format!("S26: `{}` is written although agents may be slow", effect.name()));
         }
         if changes_something(effect, why) && age > self.policy.timers.gap {
@@ -53,7 +52,7 @@ fn rests_on_silence(change: &Change) -> bool {
 /// The boot rule starts, stops and holds back etcd by what the machine knows, if the stores do not answer.
 fn changes_something(effect: &Effect, why: Option<ReasonCode>) -> bool {
     match effect {
-        Effect::Table(effect) => matches!(effect, TableEffect::Write { .. }),
+        Effect::Table(effect) => matches!(effect, TableEffect::Write(_)),
         Effect::Machine(
             MachineEffect::Start(..) | MachineEffect::StoreSeat(..) | MachineEffect::StoreHold(_),
         ) => why != Some(ReasonCode::WithoutStores),

@@ -15,7 +15,7 @@ use protocol::{
     lock::LockKind,
     observation::{EtcdStatus, ProbeResult},
     provenance::PeerCheck,
-    registry::{Change, FieldChange, RecordChange, WriteOutcome},
+    registry::{Change, RecordChange, WriteOutcome},
     start::{self, PeerAnswer, StartFacts, Starter, Table},
     turn::{
         DataEffect, DataHistory, Effect, EtcdEffect, MachineEffect, Outcome, StartEtcd, TableEffect,
@@ -92,7 +92,7 @@ impl Sim {
             return Deferred::Ready(Outcome::Cancelled);
         }
         let of_table =
-            matches!(effect, Effect::Table(TableEffect::ReadRecords | TableEffect::Write { .. }));
+            matches!(effect, Effect::Table(TableEffect::ReadRecords | TableEffect::Write(_)));
         if of_table && !self.table_answers(machine) {
             return Deferred::Ready(Outcome::unavailable("the table does not answer"));
         }
@@ -105,9 +105,7 @@ impl Sim {
         let outcome = match effect {
             Effect::Table(TableEffect::ProbeStores) => Outcome::Ok,
             Effect::Table(TableEffect::ReadRecords) => return self.read_records(uid),
-            Effect::Table(TableEffect::Write { change, field }) => {
-                self.call_write(uid, &change, field.as_ref())
-            }
+            Effect::Table(TableEffect::Write(change)) => self.call_write(uid, &change),
             Effect::Table(TableEffect::Discover) => {
                 let uid = self.bucket.uid().map(ToOwned::to_owned);
                 self.unless_lost(Outcome::Discovered(uid))
@@ -145,7 +143,6 @@ impl Sim {
             Effect::Etcd(EtcdEffect::Seal) => return self.seal(machine),
             Effect::Etcd(effect) => return self.call_etcd(process, machine, &effect),
             Effect::ReadInstanceStates(doubted) => self.call_cloud(&doubted),
-            _ => unreachable!("{effect:?} is not simulated"),
         };
         Deferred::Ready(outcome)
     }
@@ -154,17 +151,16 @@ impl Sim {
 
     fn read_records(&mut self, uid: &str) -> Deferred {
         let mut records = self.table.records(uid);
-        let added = if self.seed.is_extended() { self.table.added(uid) } else { Arc::default() };
         if self.options.lock == LockKind::S3 {
             Arc::make_mut(&mut records).is_one_object = true;
         }
         if self.options.lock == LockKind::DynamoDb && self.chance(self.options.rates.torn) {
-            return Deferred::Torn { uid: uid.to_owned(), records, added };
+            return Deferred::Torn { uid: uid.to_owned(), records };
         }
-        Deferred::Ready(Outcome::Records(records, added))
+        Deferred::Ready(Outcome::Records(records))
     }
 
-    fn call_write(&mut self, uid: &str, change: &Change, field: Option<&FieldChange>) -> Outcome {
+    fn call_write(&mut self, uid: &str, change: &Change) -> Outcome {
         let uid = match &*change.record {
             RecordChange::Ctrl { before: None, after } => after.uid.clone(),
             RecordChange::Ctrl { .. } | RecordChange::Seat { .. } | RecordChange::Save { .. } => {
@@ -174,12 +170,7 @@ impl Sim {
         let tag = self.table.tag();
         let again = |sim: &mut Self| {
             let after = sim.rng.u64(1..30_000);
-            let late = LateWrite {
-                uid: uid.clone(),
-                change: change.clone(),
-                field: field.cloned(),
-                tag: tag.clone(),
-            };
+            let late = LateWrite { uid: uid.clone(), change: change.clone(), tag: tag.clone() };
             sim.schedule(after, ScheduledEvent::LateWrite(late.into()));
         };
         if self.chance(self.options.rates.late) {
@@ -189,7 +180,7 @@ impl Sim {
         if self.chance(self.options.rates.twice) {
             again(self);
         }
-        let written = self.write(&uid, change, field, &tag);
+        let written = self.write(&uid, change, &tag);
         if self.chance(self.options.rates.lost) {
             return Outcome::Written(WriteOutcome::Unknown);
         }
@@ -197,37 +188,26 @@ impl Sim {
     }
 
     /// Applies a write if its conditions hold, and checks what it has changed.
-    pub(super) fn write(
-        &mut self,
-        uid: &str,
-        change: &Change,
-        field: Option<&FieldChange>,
-        tag: &str,
-    ) -> WriteOutcome {
+    pub(super) fn write(&mut self, uid: &str, change: &Change, tag: &str) -> WriteOutcome {
         if self.table_deleted {
             return WriteOutcome::Unknown;
         }
         let before = self.table.records(uid);
-        let added = self.table.added(uid);
-        let written = self.table.write_field(uid, change, field, tag);
+        let written = self.table.write(uid, change, tag);
         let after = self.table.records(uid);
         if written == WriteOutcome::Applied {
-            self.check_branches(
-                change,
-                field.is_some() && change.name != "local salvage",
-                &before,
-                &added,
-            );
+            self.check_branches(change, &before);
         }
         if before != after {
             self.changed(change, &before, &after);
-            self.check_survivor_first(&before, &after, &added);
+            self.check_survivor_first(&before, &after);
             self.check_new_fence(change, &before, &after);
             self.check_pods(change.name, &before, &after);
             // The repair of an older table raises the incarnation too.
-            let may_fail_over = added.has_witness() && change.name != "repair";
-            if let Some(old) = before.ctrl.as_ref().filter(|_| may_fail_over) {
-                self.note_failover(old, field.is_some());
+            if let Some(old) =
+                before.ctrl.as_ref().filter(|it| it.has_witness() && change.name != "repair")
+            {
+                self.note_failover(old);
             }
         }
         written
@@ -288,9 +268,8 @@ impl Sim {
         if !self.seed.has_profile() || !self.machines[machine].on || records.ctrl.is_none() {
             return self.machines[machine].gate_allows_start(&records);
         }
-        let added = self.table.added(self.bucket.uid().unwrap_or_default());
         let is_read = self.table_answers(machine);
-        let table = if is_read { Table::Read(&records, &added) } else { Table::Unread };
+        let table = if is_read { Table::Read(&records) } else { Table::Unread };
         let ask = |url: String| {
             let at = (0..self.machines.len())
                 .find(|at| self.machines[*at].is_at(&url) && self.is_reachable(machine, *at))?;
@@ -444,7 +423,7 @@ impl Sim {
             | Effect::Observe { .. }
             | Effect::ReadVotes
             | Effect::Etcd(EtcdEffect::Ping(_) | EtcdEffect::PingMember(..))
-            | Effect::Table(TableEffect::Discover | TableEffect::Write { .. }) => {
+            | Effect::Table(TableEffect::Discover | TableEffect::Write(_)) => {
                 return;
             }
             Effect::ExchangeVotes(vote, _) => {
@@ -471,7 +450,7 @@ impl Sim {
 pub(super) fn changes_a_store(effect: &Effect) -> bool {
     matches!(
         effect,
-        Effect::Table(TableEffect::Write { .. } | TableEffect::CreateCluster(_))
+        Effect::Table(TableEffect::Write(_) | TableEffect::CreateCluster(_))
             | Effect::Data(DataEffect::PutPlan(_))
     )
 }

@@ -1,10 +1,9 @@
 //! The profile `pods`: what Kubernetes does to pods and volumes, and S35 and S36 (`docs/protocol/pods.md`).
 
 use super::{Fault, Planned, Sim, faults::FollowUp};
-use crate::world::{machine::Machine, pod_settings};
+use crate::world::machine::Machine;
 use protocol::{
     cluster::{ClusterId, Instance, blocking},
-    coordinator::Coordinator,
     reason::ReasonCode,
     registry::{ClusterRecord, Records},
     turn::{Event, Outcome},
@@ -73,13 +72,6 @@ impl Pods {
 }
 
 impl Sim {
-    pub(super) fn in_pod(&self, agent: Coordinator, machine: usize) -> Coordinator {
-        if !self.seed.has_pods() {
-            return agent;
-        }
-        agent.in_pod(pod_settings("k"), self.machines[machine].signed_off.clone())
-    }
-
     pub(super) fn is_ending(&self, process: u64) -> bool {
         self.pods.ending.values().any(|it| it.0 == Some(process))
     }

@@ -82,7 +82,6 @@ impl Sim {
                 Outcome::Catalogue(self.bucket.manifests(inc, until, &pointers))
             }
             DataEffect::Verify(source) => self.verify(&source),
-            _ => unreachable!("{effect:?} is not simulated"),
         };
         self.unless_lost(outcome)
     }
@@ -103,7 +102,6 @@ impl Sim {
                     prepared => self.unless_lost(prepared),
                 }
             }
-            _ => unreachable!("{effect:?} is not simulated"),
         }
     }
 

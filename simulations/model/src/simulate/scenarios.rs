@@ -68,7 +68,7 @@ impl FaultScenario {
     pub(super) fn delays(&self, effect: &Effect, progress: &ScenarioProgress) -> bool {
         let due = match effect {
             Effect::Data(DataEffect::PutPlan(_)) => LATE_FENCE.len(),
-            Effect::Table(TableEffect::Write { change, .. }) if change.name == "commit" => {
+            Effect::Table(TableEffect::Write(change)) if change.name == "commit" => {
                 LATE_FENCE.len() + 1
             }
             _ => return false,

@@ -18,7 +18,6 @@ const ABSENCES_FROM: u64 = SITES_FROM + 5_000;
 
 /// The mode in which the agents run. In each, they get all readings and check their backups, as the real agent does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum Profile {
     /// None of the following.
     Default,

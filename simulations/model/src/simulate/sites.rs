@@ -12,7 +12,7 @@ use protocol::{
     coordinator::Mode,
     observation::Identity,
     reason::Reason,
-    registry::{Change, ClusterRecord, FieldChange},
+    registry::{Change, ClusterRecord},
     time::{Moment, Span},
     turn::{EtcdEffect, Lane, Outcome},
     witness,
@@ -50,7 +50,7 @@ impl Sim {
     }
 
     pub(super) fn has_witness(&self) -> bool {
-        self.table.added(self.bucket.uid().unwrap_or_default()).has_witness()
+        self.records().ctrl.as_ref().is_some_and(ClusterRecord::has_witness)
     }
 
     /// An operator turns the mode on as soon as that is possible.
@@ -63,8 +63,8 @@ impl Sim {
         let sites = ctrl.seats.split_at(ctrl.seats.len() / 2);
         let site = if self.rng.bool() { sites.0 } else { sites.1 };
         let names = Vec::from_iter(site.iter().map(|it| it.name.clone()));
-        let (added, shrinks) = (self.table.added(&ctrl.uid), self.seed.has_absences());
-        self.store(ctrl, witness::enable(ctrl, &added, &names, shrinks, |_| true));
+        let shrinks = self.seed.has_absences();
+        self.store(ctrl, witness::enable(ctrl, &names, shrinks));
     }
 
     /// A command refuses a lock table that is older than what its machine has read.
@@ -73,10 +73,10 @@ impl Sim {
         here.on && !ctrl.reached().is_behind(here.memory().reached())
     }
 
-    fn store(&mut self, ctrl: &ClusterRecord, decided: Result<(Change, FieldChange), Reason>) {
-        if let Ok((change, field)) = decided {
+    fn store(&mut self, ctrl: &ClusterRecord, decided: Result<Change, Reason>) {
+        if let Ok(change) = decided {
             let tag = self.table.tag();
-            self.write(&ctrl.uid, &change, Some(&field), &tag);
+            self.write(&ctrl.uid, &change, &tag);
         }
     }
 
@@ -104,15 +104,14 @@ impl Sim {
         else {
             return;
         };
-        let added = self.table.added(&ctrl.uid);
-        let away = ctrl.seats.iter().find(|it| added.is_away_on_request(it.id));
+        let away = ctrl.seats.iter().find(|it| ctrl.is_away_on_request(it.id));
         if let Some(seat) = away.filter(|_| self.faults_ended || self.rng.bool()) {
             self.say("", &format!("!! away --cancel {}", seat.name));
-            self.store(ctrl, away::withdraw(ctrl, &added, &seat.name));
+            self.store(ctrl, away::withdraw(ctrl, &seat.name));
         } else if !self.faults_ended && self.rng.u8(..3) == 0 {
             let me = self.identity(machine, 0);
             self.say(&me.name, "!! away");
-            self.store(ctrl, away::announce(ctrl, &records, &added, &me));
+            self.store(ctrl, away::announce(ctrl, &records, &me));
         }
     }
 
@@ -175,7 +174,7 @@ impl Sim {
     }
 
     /// Notes a commit that is a failover, judged by its nodes or by the agents' own count.
-    pub(super) fn note_failover(&mut self, old: &ClusterRecord, is_counted: bool) {
+    pub(super) fn note_failover(&mut self, old: &ClusterRecord) {
         let records = self.records();
         let Some(new) = records.ctrl.as_ref().filter(|it| it.inc > old.inc && old.opened) else {
             return;
@@ -193,7 +192,7 @@ impl Sim {
         let is_approved = old.approved.iter().any(|it| it.parked.name() != "approval-ask");
         let source = new.source.as_ref().and_then(|it| it.object.as_ref());
         if let Some((cluster, source)) = old.cluster_id.zip(source)
-            && (is_counted || is_half)
+            && (new.witness != old.witness || is_half)
             && !is_approved
         {
             self.history.count("failover");

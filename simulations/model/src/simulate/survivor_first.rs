@@ -10,7 +10,7 @@ use crate::world::etcd::MemberState;
 use protocol::{
     cluster::Digest,
     manifest::{Manifest, SnapshotTrigger},
-    registry::{AddedFields, Approval, ClusterRecord, Phase, Records, RestoreSource},
+    registry::{Approval, ClusterRecord, Phase, Records, RestoreSource},
     turn::Outcome,
 };
 use std::collections::BTreeMap;
@@ -106,11 +106,7 @@ impl Sim {
     }
 
     pub(super) fn keep_only(&mut self, machine: usize, sha256: &Digest) {
-        let recorded = self
-            .table
-            .added(self.bucket.uid().unwrap_or_default())
-            .local_salvage()
-            .map(|it| it.sha256);
+        let recorded = self.records().ctrl.as_ref().and_then(|it| Some(it.local_salvage()?.sha256));
         if recorded.is_some_and(|it| it != *sha256 && self.machines[machine].dir().has_local(&it)) {
             self.fail("S33: a restore deletes the local salvage on record".into());
         }
@@ -160,13 +156,8 @@ impl Sim {
         .then_some(inc)
     }
 
-    /// S33, for a write that was applied to `before` and `added`.
-    pub(super) fn check_survivor_first(
-        &mut self,
-        before: &Records,
-        after: &Records,
-        added: &AddedFields,
-    ) {
+    /// S33, for a write that was applied to `before`.
+    pub(super) fn check_survivor_first(&mut self, before: &Records, after: &Records) {
         let Some((old, new)) = before.ctrl.as_ref().zip(after.ctrl.as_ref()) else { return };
         self.answers.extend(answer(old));
         if old.phase != Phase::Idle && new.phase == Phase::Idle && self.unsent_source(new).is_some()
@@ -179,9 +170,9 @@ impl Sim {
         // After another source in between, one that is uploaded and no longer on record is a snapshot like any other.
         let is_other = old.source.as_ref().is_some_and(|it| it.object != source.object);
         self.local.retain(|sha256, it| {
-            !(is_other && is_source(&&*it)) || self.unsent.contains(sha256) || added.has_salvage(it)
+            !(is_other && is_source(&&*it)) || self.unsent.contains(sha256) || old.has_salvage(it)
         });
-        if let Some(local) = added.local_salvage().filter(is_source) {
+        if let Some(local) = old.local_salvage().filter(is_source) {
             self.local.insert(local.sha256, local.clone());
             self.history.count("survivor first");
             let is_alone = new.members.iter().all(|it| it.seat_id == local.taken_by);
@@ -192,7 +183,7 @@ impl Sim {
             }
         }
         let after_commit = self.local_source(old).filter(|it| !self.is_superseded(it));
-        let before_commit = added.local_salvage().filter(|it| it.inc == old.inc);
+        let before_commit = old.local_salvage().filter(|it| it.inc == old.inc);
         let saved_in = source.object.as_ref().and_then(|it| Manifest::inc_of(&it.key));
         let was_alone = old.members.len() == 1 && saved_in.is_some_and(|inc| inc < old.inc);
         let is_lost = (old.opened && (after_commit.is_some() || was_alone))

@@ -38,7 +38,8 @@ impl Sim {
     /// Checks an effect that an agent asks for at `now` by its own clock.
     pub(super) fn check_window(&mut self, agent: usize, now: Moment, effect: &Effect) {
         let (agent, timers) = (&self.agents[agent], self.policy.timers);
-        let begins = matches!(effect, Effect::Table(TableEffect::Write { change: it, .. }) if it.name == "start fencing");
+        let begins =
+            matches!(effect, Effect::Table(TableEffect::Write(it)) if it.name == "start fencing");
         let Some(records) = agent.read.as_ref().filter(|_| begins) else { return };
         let unasked = records.ctrl.as_ref().filter(|ctrl| ctrl.request.is_none());
         let Some(ctrl) = unasked.filter(|ctrl| ctrl.phase == Phase::Idle) else { return };

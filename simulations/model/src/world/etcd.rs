@@ -5,8 +5,6 @@
 
 pub use super::log::{Entry, Peer};
 use super::{log::Log, stores::Content};
-#[allow(deprecated)]
-pub use crate::compat::change_peers;
 use protocol::{
     cluster::{ClusterId, Digest, MemberId, cluster_id, member_id, quorum},
     limits::LOG_TERMS_MAX,

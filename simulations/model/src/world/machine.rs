@@ -13,7 +13,7 @@ use protocol::{
         AttemptId, DataIncarnation, EntryId, Identity, LogState, MemberData, MemberDatabase,
         MemberHost, MemberLocation, NodeObservation, PersistentState, ProbeResult, Process,
     },
-    registry::{AddedFields, ClusterRecord, Records},
+    registry::{ClusterRecord, Records},
     start::{self, StartFacts, Starter, Table},
     time::Moment,
     turn::{DataEffect, MachineEffect, Outcome, StartEtcd},
@@ -251,6 +251,7 @@ impl Machine {
     /// The identity of an agent's process here.
     pub fn identity(&self, process: u64) -> Identity {
         Identity {
+            signed_off: self.signed_off.clone(),
             instance: self.instance.clone(),
             nonce: Nonce(format!("{}-{process}", self.instance)),
             name: self.name.clone(),
@@ -304,8 +305,7 @@ impl Machine {
     /// copy of a disk, and for a cluster that was not adopted yet.
     pub fn gate_allows_start(&mut self, records: &Records) -> bool {
         let asks = self.dir().older || self.root.ran.is_none();
-        let added = AddedFields::default();
-        let table = if asks { Table::Read(records, &added) } else { Table::Unread };
+        let table = if asks { Table::Read(records) } else { Table::Unread };
         let (data, memory) = (self.data(), self.memory());
         let mut facts =
             StartFacts::new(Starter::Gate { joins: false }, &self.instance, &data, &memory);
@@ -517,7 +517,6 @@ impl Machine {
             MachineEffect::StoreSignOff(marker) => self.signed_off.clone_from(marker),
             // these need more than the machine, so the caller does them
             MachineEffect::Start(..) | MachineEffect::ReadLog => {}
-            _ => unreachable!("{effect:?} is not simulated"),
         }
     }
 

@@ -17,8 +17,6 @@ mod manual;
 mod pod;
 pub mod stores;
 
-#[allow(deprecated)]
-pub use crate::compat::{bad, unavailable};
 pub use pod::pod_settings;
 pub use protocol::example::seats;
 use protocol::{

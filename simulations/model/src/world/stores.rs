@@ -1,14 +1,12 @@
 //! The lock table and the bucket. The table checks conditions on rows in their stored format, as DynamoDB
 //! does. Objects are written once, or over the version that was read, as in S3.
 
-#[allow(deprecated)]
-pub use crate::compat::is_of_bucket;
 use protocol::{
     cluster::{ClusterId, Digest, SeatId},
     manifest::{Manifest, SnapshotTrigger},
     observation::{Alarm, TableState},
     plan::Plan,
-    registry::{AddedFields, Change, ClusterRecord, FieldChange, ObjectRef, Records, WriteOutcome},
+    registry::{Change, ClusterRecord, ObjectRef, Records, WriteOutcome},
     turn::{DataEffect, DraftEffect, Effect, NewCluster, TableEffect},
     vote::Vote,
     wire,
@@ -23,7 +21,6 @@ use std::{
 struct Rows {
     table: wire::InMemoryTable,
     read: Option<Arc<Records>>,
-    added: Arc<AddedFields>,
 }
 
 /// The lock table.
@@ -40,11 +37,6 @@ impl LockTable {
         read.unwrap_or_default()
     }
 
-    /// The added attributes of those records.
-    pub fn added(&self, uid: &str) -> Arc<AddedFields> {
-        self.clusters.get(uid).map(|rows| Arc::clone(&rows.added)).unwrap_or_default()
-    }
-
     /// Replaces all rows by those of a backup.
     pub fn put_back(&mut self, copy: Self) {
         self.clusters = copy.clusters;
@@ -58,27 +50,12 @@ impl LockTable {
 
     /// Applies a write if its conditions hold.
     pub fn write(&mut self, uid: &str, change: &Change, tag: &str) -> WriteOutcome {
-        self.write_field(uid, change, None, tag)
-    }
-
-    /// The same with a change of an attribute.
-    pub fn write_field(
-        &mut self,
-        uid: &str,
-        change: &Change,
-        field: Option<&FieldChange>,
-        tag: &str,
-    ) -> WriteOutcome {
-        let wire = wire::changed(change, tag).with_field(field);
+        let wire = wire::changed(change, tag);
         let rows = self.clusters.entry(uid.to_owned()).or_default();
         let written = rows.table.write(&wire);
         if written == WriteOutcome::Applied {
             let read = wire::parse_records(rows.table.read());
             rows.read = Some(read.expect("the coordinator's rows can be parsed").into());
-            if field.is_some() {
-                rows.added =
-                    wire::parse_added(rows.table.read()).expect("they can be parsed").into();
-            }
         }
         written
     }
@@ -240,7 +217,7 @@ impl Bucket {
 pub const fn needs_bucket(effect: &Effect) -> bool {
     match effect {
         Effect::Table(effect) => {
-            !matches!(effect, TableEffect::ReadRecords | TableEffect::Write { .. })
+            !matches!(effect, TableEffect::ReadRecords | TableEffect::Write(_))
         }
         Effect::ReadVotes | Effect::ExchangeVotes(..) => true,
         Effect::Data(effect) => !matches!(effect, DataEffect::OpenCopy),

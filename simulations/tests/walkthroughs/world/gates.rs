@@ -80,11 +80,11 @@ impl World {
         start: (Starter<'_>, Option<&StartDecision>),
         reads_table: bool,
     ) -> StartDecision {
-        let (records, added) = (self.records(), self.table.added(&self.uid()));
+        let records = self.records();
         let table = match (reads_table, &records.ctrl) {
             (false, _) => Table::Unread,
             (true, None) => Table::NotFounded,
-            (true, Some(_)) => Table::Read(&records, &added),
+            (true, Some(_)) => Table::Read(&records),
         };
         let node = (&self.identity(at, 0).instance, &self.policy_of(at).seats[..]);
         let (verdict, held_for) =
@@ -92,7 +92,7 @@ impl World {
         self.machines[at].held_for = held_for;
         let Verdict::RecordFirst(why, write) = verdict else { return verdict.alone() };
         let (uid, tag) = (self.uid(), self.table.tag());
-        let written = self.table.write_field(&uid, &write.0, Some(&write.1), &tag);
+        let written = self.table.write(&uid, &write, &tag);
         assert_eq!(written, WriteOutcome::Applied);
         StartDecision::Start(why)
     }

@@ -2,18 +2,25 @@
 
 use super::World;
 use protocol::{
+    checks::NodeKeys,
     cluster::Instance,
-    coordinator::Policy,
+    coordinator::{CheckPolicy, Policy},
+    limits::Timers,
     observation::{
         Identity, LogState, MemberLocation, NodeObservation, PersistentState, ProbeResult,
     },
+    time::Span,
     version::EtcdVersion,
+    vote::StoreAccess,
 };
 use simulations::world::{
     instant_raft,
     machine::{Clock, Machine, Volume},
 };
 use std::sync::Arc;
+
+/// The default of `REQUORUM_REHEARSAL_INTERVAL`.
+const REHEARSAL_INTERVAL: Span = Span::seconds(24 * 3600);
 
 /// A machine's faults that no other simulation has.
 #[derive(Default)]
@@ -95,9 +102,25 @@ impl World {
 
     /// The settings of a machine's agent.
     pub(super) fn policy_of(&self, machine: usize) -> Policy {
-        match self.faults[machine].outdated_url {
+        let faults = &self.faults[machine];
+        let shared = match faults.outdated_url {
             Some(_) => self.policy.clone(),
             None => self.machines[machine].policy(&self.policy),
+        };
+        Policy {
+            replaces_early: self.replaces_early && shared.timers == Timers::PRODUCTION,
+            survivor_first: self.survivor_first,
+            stores: StoreAccess {
+                allows_not_atomic: faults.allows_not_atomic,
+                ..StoreAccess::default()
+            },
+            checks: Some(CheckPolicy {
+                interval: REHEARSAL_INTERVAL,
+                keys: NodeKeys::default(),
+                of_node: true,
+            }),
+            pod: self.pod_of(machine),
+            ..shared
         }
     }
 

@@ -29,7 +29,7 @@ mod watch;
 use late_writes::LateWrite;
 use machines::Faults;
 use protocol::{
-    checks::{Check, CheckReport, NodeKeys},
+    checks::{Check, CheckReport},
     cluster::{ClusterId, SeatId},
     coordinator::{Coordinator, Policy},
     limits::Timers,
@@ -48,9 +48,6 @@ use simulations::world::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use transcript::Recorded;
-
-/// The default of `REQUORUM_REHEARSAL_INTERVAL`.
-const REHEARSAL_INTERVAL: Span = Span::seconds(24 * 3600);
 
 /// An event that waits in the queue.
 enum QueuedEvent {
@@ -228,15 +225,7 @@ impl World {
         self.agents.push(Agent {
             process,
             machine,
-            core: self
-                .in_pod(Coordinator::new(self.policy_of(machine), me), machine)
-                .with_checks(REHEARSAL_INTERVAL, NodeKeys::default())
-                .with_readiness()
-                .with_early_replacement(
-                    self.replaces_early && self.policy.timers == Timers::PRODUCTION,
-                )
-                .with_survivor_first(self.survivor_first)
-                .allowing_not_atomic(self.faults[machine].allows_not_atomic),
+            core: Coordinator::new(self.policy_of(machine), me),
             paused: false,
             held: Vec::new(),
             wake_at: self.now,

@@ -6,7 +6,7 @@ use protocol::{
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{InstanceState, ProbeResult, TableState},
     plan::Plan,
-    registry::{Change, FieldChange, RecordChange, Records, RestoreSource, WriteOutcome},
+    registry::{Change, RecordChange, Records, RestoreSource, WriteOutcome},
     time::Span,
     turn::{
         DataEffect, DataHistory, DraftEffect, Effect, EtcdEffect, Explanation, Failure,
@@ -41,7 +41,7 @@ impl World {
         }
         let cut = self.agents[agent].cut;
         if (cut || self.table_cut)
-            && matches!(effect, Effect::Table(TableEffect::ReadRecords | TableEffect::Write { .. }))
+            && matches!(effect, Effect::Table(TableEffect::ReadRecords | TableEffect::Write(_)))
         {
             return Outcome::unavailable("the table does not answer");
         }
@@ -87,9 +87,7 @@ impl World {
                 Outcome::Discovered(self.bucket.uid().map(ToOwned::to_owned))
             }
             Effect::Table(TableEffect::ReadRecords) => self.read_records(machine, &uid),
-            Effect::Table(TableEffect::Write { change, field }) => {
-                self.write(agent, &uid, &change, field.as_ref(), why)
-            }
+            Effect::Table(TableEffect::Write(change)) => self.write(agent, &uid, &change, why),
             Effect::Table(TableEffect::CreateCluster(founding)) => {
                 Outcome::ClusterCreated { uid: self.bucket.write_uid(&founding) }
             }
@@ -140,7 +138,6 @@ impl World {
             Effect::Etcd(effect) => self.ask_etcd(machine, &effect),
             Effect::ReadInstanceStates(instances) => self.instance_states(instances),
             Effect::Machine(effect) => self.change_files(machine, &effect),
-            _ => unreachable!("{effect:?} is not simulated"),
         }
     }
 
@@ -199,7 +196,6 @@ impl World {
                 Outcome::Catalogue(self.bucket.manifests(inc, self.now, &pointers))
             }
             DataEffect::Verify(source) => self.verify(&source),
-            _ => unreachable!("{effect:?} is not simulated"),
         }
     }
 
@@ -229,13 +225,15 @@ impl World {
         if self.faults[machine].allows_not_atomic {
             Arc::make_mut(&mut records).is_one_object = true;
         }
-        Outcome::Records(records, self.table.added(uid))
+        Outcome::Records(records)
     }
 
     /// Writes a vote and reads the votes of all seats.
     fn exchange(&mut self, uid: &str, vote: Option<&Vote>) -> Outcome {
         if let Some(vote) = vote {
-            let vote = &wire::parse_vote(&wire::encode_vote(vote)).expect("it can be read again");
+            let vote = &wire::parse_vote(&wire::encode_vote(&vote.clone().into()))
+                .expect("it can be read again")
+                .vote;
             let version = self.bucket.vote_version(vote.seat_id);
             self.bucket.put_vote(vote, version);
             self.overwritten_votes.remove(&vote.seat_id);
@@ -280,7 +278,6 @@ impl World {
         agent: usize,
         uid: &str,
         change: &Change,
-        field: Option<&FieldChange>,
         why: Option<&Explanation>,
     ) -> Outcome {
         let uid = match &*change.record {
@@ -291,7 +288,7 @@ impl World {
         };
         let before = self.table.records(&uid);
         let tag = self.table.tag();
-        let written = self.table.write_field(&uid, change, field, &tag);
+        let written = self.table.write(&uid, change, &tag);
         self.print_write(agent, change, written, &before, why);
         Outcome::Written(written)
     }
@@ -383,7 +380,6 @@ impl World {
                 self.machines[machine].discard(*keep);
                 return Outcome::Ok;
             }
-            _ => unreachable!("{effect:?} is not simulated"),
         };
         self.machines[machine].discard(None);
         self.restore(machine, draft, draft.draft_digest())

@@ -1,15 +1,13 @@
 //! What Kubernetes does to the pods and volumes of a StatefulSet. A machine is named by its volume.
 
 use super::World;
-use protocol::{cluster::Instance, coordinator::Coordinator, turn::Event};
+use protocol::{cluster::Instance, coordinator::PodSettings, turn::Event};
 use simulations::world::pod_settings;
 
 impl World {
-    pub(super) fn in_pod(&self, agent: Coordinator, machine: usize) -> Coordinator {
-        let Some(signs_off) = self.signs_off else { return agent };
-        let mut settings = pod_settings(self.faults[machine].kubernetes.as_deref().unwrap_or("k"));
-        settings.signs_off = signs_off;
-        agent.in_pod(settings, self.machines[machine].signed_off.clone())
+    pub(super) fn pod_of(&self, machine: usize) -> Option<PodSettings> {
+        let cluster = self.faults[machine].kubernetes.as_deref().unwrap_or("k");
+        Some(PodSettings { signs_off: self.signs_off?, ..pod_settings(cluster) })
     }
 
     /// Returns whether the verb is one of these.

@@ -41,22 +41,22 @@ impl World {
     }
 
     fn write_witness(&mut self, verb: &str, words: &[&str]) {
-        let (records, added) = (self.records(), self.table.added(&self.uid()));
+        let records = self.records();
         let ctrl = records.ctrl.as_ref().expect("founded");
         let prefer =
             Vec::from_iter(words.iter().filter(|it| **it != "shrink").map(ToString::to_string));
         let decided = match (verb, words) {
             ("away", [name]) => {
-                away::announce(ctrl, &records, &added, &self.identity(self.machine(name), 0))
+                away::announce(ctrl, &records, &self.identity(self.machine(name), 0))
             }
-            ("away", [name, "cancel"]) => away::withdraw(ctrl, &added, name),
-            (_, ["off"]) => witness::disable(ctrl, &added),
-            _ => witness::enable(ctrl, &added, &prefer, words.contains(&"shrink"), |_| true),
+            ("away", [name, "cancel"]) => away::withdraw(ctrl, name),
+            (_, ["off"]) => witness::disable(ctrl),
+            _ => witness::enable(ctrl, &prefer, words.contains(&"shrink")),
         };
         match decided {
-            Ok((change, field)) => {
+            Ok(change) => {
                 let tag = self.table.tag();
-                self.table.write_field(&ctrl.uid, &change, Some(&field), &tag);
+                self.table.write(&ctrl.uid, &change, &tag);
             }
             Err(why) => self.show_reply("refused", &why),
         }

@@ -393,7 +393,7 @@ impl World {
             }
             Some(("diverged", name)) => {
                 let seat_id = ctrl.seat_named(name).expect("a seat").id;
-                self.table.added(&self.uid()).diverged(&records, seat_id).is_some()
+                records.diverged(seat_id).is_some()
             }
             Some(("replacing", name)) => ctrl
                 .op

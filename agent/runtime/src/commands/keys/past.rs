@@ -31,7 +31,6 @@ const TRIES: usize = 3;
 
 /// Which past state is meant; by default the newest.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct PastPoint {
     /// The state at this revision.
     pub revision: Option<u64>,

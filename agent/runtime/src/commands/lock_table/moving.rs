@@ -53,7 +53,7 @@ impl<'a> LockMove<'a> {
     /// Whether the table is in the destination store.
     pub async fn is_moved(&self) -> Result<bool, Problem> {
         discover(self.executor).await?; // it may name a later address than this machine knows
-        let records = read_records(self.executor, self.uid.into()).await?;
+        let records = read_records(self.executor, self.uid).await?;
         records.ctrl.as_ref().ok_or_else(|| self.lost.clone())?;
         Ok(self.executor.ports.registry.address(self.uid).kind == self.to)
     }
@@ -73,7 +73,7 @@ impl<'a> LockMove<'a> {
                     first_votes.push(vote.clone());
                 }
             }
-            let records = read_records(executor, uid.into()).await?;
+            let records = read_records(executor, uid).await?;
             let ctrl = records.ctrl.clone().ok_or_else(|| self.lost.clone())?;
             let facts = MoveFacts {
                 ctrl: &ctrl,
@@ -184,8 +184,8 @@ fn refused(refusal: &MoveRefusal) -> Problem {
             (format!("the agent of {name} does not answer"), "requorum status")
         }
         MoveRefusal::AgentTooOld(name) => (
-            format!("the agent of {name} is too old to switch to a moved lock table"),
-            "upgrade requorum there, and restart its agent",
+            format!("the agent of {name} is older than 0.5.0"),
+            "stop the agents on all nodes, upgrade them, and start them again",
         ),
     };
     Problem::new(Code::Refused, format!("{why}, so nothing was moved")).next(next)

@@ -54,7 +54,7 @@ impl RepairPlan {
         let read = executor.ports.registry.read_cluster_json().await;
         read.map_err(|error| unread(error, "reading cluster.json"))?;
         let save_row = new_save_row(executor, uid).await?;
-        let records = read_records(executor, uid.into()).await?;
+        let records = read_records(executor, uid).await?;
         let serving = serving.await?;
         let mut facts = RepairFacts {
             records: &records,
@@ -93,7 +93,7 @@ impl RepairPlan {
     /// Adds the executed plan to the history, if it has changed the cluster record. `by`: the operator.
     pub async fn record(&self, executor: &Executor, by: String) -> Result<(), Problem> {
         let Ok(Some(_)) = self.change else { return Ok(()) };
-        let records = read_records(executor, self.uid.clone()).await?;
+        let records = read_records(executor, &self.uid).await?;
         let Some(ctrl) = &records.ctrl else { return Ok(()) };
         let loss = self.loss().map(|loss| format!("; {loss}")).unwrap_or_default();
         let text = format!("repairs the lock table{loss}");
@@ -113,11 +113,11 @@ impl RepairPlan {
         }
         let Some(change) = self.change.as_ref().map_err(refused)?.clone() else { return Ok(true) };
         let cluster = perform::EffectContext { uid: Some(self.uid.clone()), seat_id: None };
-        let effect = Effect::Table(TableEffect::write(change.clone()));
+        let effect = Effect::Table(TableEffect::Write(change.clone()));
         if executor.perform(&cluster, &effect).await == Outcome::Written(WriteOutcome::Applied) {
             return Ok(true);
         }
-        let records = read_records(executor, self.uid.clone()).await.map_err(|problem| {
+        let records = read_records(executor, &self.uid).await.map_err(|problem| {
             problem.next(
                 "the repair may have been written: run this again once the lock table answers",
             )

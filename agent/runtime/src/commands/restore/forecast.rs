@@ -25,7 +25,6 @@ const PASSES: u64 = 3;
 const ROUNDS: u64 = 6;
 
 /// What a restore would do to the data.
-#[non_exhaustive]
 pub struct RestoreForecast {
     /// The age of the source in seconds.
     pub age: Option<u64>,

@@ -15,7 +15,6 @@ use protocol::{
 use std::collections::BTreeMap;
 
 /// What a restore would start from, after it was tried on this node.
-#[non_exhaustive]
 pub struct TriedSource {
     /// The key of its manifest, or the directory of an old member.
     pub name: String,
@@ -80,9 +79,8 @@ impl TriedSource {
 
     /// The source of a waiting attempt. It may be a local salvage, or a snapshot from before the last restore.
     async fn proposed(catalog: &SnapshotCatalog, revision: u64) -> Result<Option<Self>, Problem> {
-        let SnapshotCatalog { ctrl, added, .. } = catalog;
-        let local =
-            added.local_salvage().filter(|it| (it.inc, it.revision) == (ctrl.inc, revision));
+        let SnapshotCatalog { ctrl, .. } = catalog;
+        let local = ctrl.local_salvage().filter(|it| (it.inc, it.revision) == (ctrl.inc, revision));
         if let Some(manifest) = local {
             return Ok(Some(Self::unread(catalog, manifest)));
         }
@@ -118,8 +116,8 @@ impl TriedSource {
             (&catalog.executor.ports.clock, source.object.as_ref().map(|it| &it.key));
         let began = clock.now();
         let is_source = |it: &Manifest| Some(&it.data) == key;
-        let is_lost = catalog.added.lost_salvage().is_some_and(is_source);
-        let is_unread = is_lost || catalog.added.local_salvage().is_some_and(is_source);
+        let is_lost = catalog.ctrl.lost_salvage().is_some_and(is_source);
+        let is_unread = is_lost || catalog.ctrl.local_salvage().is_some_and(is_source);
         let verified = match key {
             Some(_) if is_lost => Err(
                 "a survivor has gone first, and has lost this data before its upload: if no member has data, the restore asks for approval to go back to an older snapshot".into(),
@@ -202,9 +200,7 @@ pub async fn newer_doubtful(
 
 /// The diverged data that is on record, by node.
 pub fn diverged_data(catalog: &SnapshotCatalog) -> BTreeMap<String, Diverged> {
-    let SnapshotCatalog { ctrl, records, added, .. } = catalog;
+    let SnapshotCatalog { ctrl, records, .. } = catalog;
     let seats = ctrl.seats.iter();
-    seats
-        .filter_map(|seat| Some((seat.name.clone(), added.diverged(records, seat.id)?.clone())))
-        .collect()
+    seats.filter_map(|seat| Some((seat.name.clone(), records.diverged(seat.id)?.clone()))).collect()
 }

@@ -148,8 +148,8 @@ async fn other_history(
 ) -> Result<Option<Unstored>, Problem> {
     let executor = &catalog.executor;
     let read = executor.read_table(&catalog.uid).await;
-    let (records, added) = read.map_err(|failure| failed(failure, "reading the lock table"))?;
-    let Some(history) = SeatHistory::new(&records, &added, &executor.config.name) else {
+    let records = read.map_err(|failure| failed(failure, "reading the lock table"))?;
+    let Some(history) = SeatHistory::new(&records, &executor.config.name) else {
         return Ok(None);
     };
     let Some(ended) = history.set_aside_in().filter(|_| history.set_aside(&[]).is_some()) else {

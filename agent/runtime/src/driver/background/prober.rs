@@ -121,7 +121,7 @@ impl Prober {
 
     async fn new_round(&self, uid: Option<String>) -> Result<Option<Probes>, Failure> {
         let read = self.executor.records(uid).await?;
-        Ok(read.and_then(|(records, added)| Probes::of(&records, &added)))
+        Ok(read.and_then(|records| Probes::of(&records)))
     }
 
     async fn round(&self, probes: Probes) -> Probes {

@@ -18,12 +18,12 @@ use protocol::{
     limits::CLUSTER_BYTES,
     lock::{LockAddress, LockKind},
     registry::{ClusterRecord, WriteOutcome},
+    vote::StoreAccess,
     wire::{
         ClusterFile, Keys, Rows, encode_cluster,
         lock_move::{is_reserved, unless_closed},
         parse_cluster,
     },
-    witness::StoreAccess,
 };
 use std::{
     collections::BTreeMap,
@@ -100,11 +100,9 @@ impl Locks {
     }
 
     /// What this node's agent tells `witness on` about the stores.
-    pub(crate) fn access(&self) -> StoreAccess {
-        let mut access = StoreAccess::default();
-        [access.bucket, access.table] = self.endpoints.clone();
-        access.allows_not_atomic = self.allows_not_atomic;
-        access
+    pub fn access(&self) -> StoreAccess {
+        let [bucket, table] = self.endpoints.clone();
+        StoreAccess { bucket, table, allows_not_atomic: self.allows_not_atomic }
     }
 
     /// The same, with what this machine's copy of `cluster.json` says.

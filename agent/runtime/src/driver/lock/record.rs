@@ -2,7 +2,7 @@
 
 use crate::driver::{executor::Executor, perform::EffectContext};
 use protocol::{
-    registry::{AddedFields, ClusterRecord, Records},
+    registry::{ClusterRecord, Records},
     turn::{Failure, Outcome, TableEffect},
 };
 use std::sync::Arc;
@@ -16,13 +16,13 @@ impl Executor {
         &self,
         uid: Option<String>,
     ) -> Result<Option<ClusterRecord>, Failure> {
-        Ok(self.records(uid).await?.and_then(|(records, _)| records.ctrl.clone()))
+        Ok(self.records(uid).await?.and_then(|records| records.ctrl.clone()))
     }
 
     pub(crate) async fn records(
         &self,
         uid: Option<String>,
-    ) -> Result<Option<(Arc<Records>, Arc<AddedFields>)>, Failure> {
+    ) -> Result<Option<Arc<Records>>, Failure> {
         let missing = |outcome: &Outcome| outcome.failure().cloned().map_or(Ok(None), Err);
         let mut cluster = EffectContext { uid, seat_id: None };
         if cluster.uid.is_none() {
@@ -31,7 +31,7 @@ impl Executor {
             cluster.uid = Some(uid);
         }
         let read = self.perform(&cluster, &TableEffect::ReadRecords.into()).await;
-        let Outcome::Records(records, added) = read else { return missing(&read) };
-        Ok(Some((records, added)))
+        let Outcome::Records(records) = read else { return missing(&read) };
+        Ok(Some(records))
     }
 }

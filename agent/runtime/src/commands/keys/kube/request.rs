@@ -4,7 +4,6 @@ use super::names::ObjectName;
 
 /// The deletions to undo.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct UndeleteRequest {
     /// The objects. Without any, all deletions are undone that the other fields and the selector allow.
     pub names: Vec<ObjectName>,

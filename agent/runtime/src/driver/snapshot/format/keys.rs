@@ -103,7 +103,7 @@ impl SnapshotKeys {
     }
 
     /// The fingerprints by which agents compare their keys.
-    pub(crate) fn fingerprints(&self) -> NodeKeys {
+    pub fn fingerprints(&self) -> NodeKeys {
         let of = |key: &Recipient| {
             let [a, b, c, d, ..] = Digest::of(key.to_string().as_bytes()).0;
             u32::from_be_bytes([a, b, c, d])

@@ -1,3 +1,0 @@
-//! The released path of these types.
-
-pub use crate::registry::{AddedFields, Diverged, FieldChange, OtherDataDir};
