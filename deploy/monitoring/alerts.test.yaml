@@ -164,6 +164,14 @@ tests:
     promql_expr_test:
       - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10079m }
       - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10083m, exp_samples: [{ labels: '{alertname="RequorumSnapshotsNotPruned"}', value: 1 }] }
+  - name: AgentTooOld
+    interval: 1m
+    input_series:
+      - { series: 'requorum_reason{code="AGENT_TOO_OLD",job="requorum",instance="a"}', values: 1x6 }
+      - { series: 'requorum_reason{code="AGENT_TOO_OLD",job="requorum",instance="b"}', values: 1x6 }
+    promql_expr_test:
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 2m }
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 6m, exp_samples: [{ labels: '{alertname="RequorumAgentTooOld"}', value: 1 }] }
   - name: BucketLost
     interval: 1m
     input_series:

@@ -95,6 +95,11 @@ groups:
         expr: time() - max without (instance) (requorum_unpruned_since_timestamp_seconds) > 7 * 86400
         labels: { severity: warning }
         annotations: { summary: "Snapshots were not pruned for a week: set REQUORUM_PRUNE=automatic, or see `requorum status`", runbook: "docs/reference/monitoring.md#alerts" }
+      - alert: RequorumAgentTooOld
+        expr: max without (instance) (max_over_time(requorum_reason{code="AGENT_TOO_OLD"}[1m]))
+        for: 5m
+        labels: { severity: critical }
+        annotations: { summary: "Agents wait, because one of them is too old", runbook: "docs/reference/reason-codes.md#agent_too_old" }
       - alert: RequorumBucketLost
         expr: max without (instance) (max_over_time(requorum_reason{code="BUCKET_LOST"}[1m]))
         for: 5m

@@ -1,4 +1,4 @@
-//! What the sentences in records and reports mean, where code depends on that. Older agents write and read only the
+//! What the sentences in records and reports mean, where code depends on that. Agents of 0.5.0 read only the
 //! sentences, so the words are a stored format: `wire/sentences.rs` alone knows them.
 
 use crate::cluster::MemberId;

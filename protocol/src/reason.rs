@@ -3,6 +3,8 @@
 //! for each code.
 
 use crate::detail::Detail;
+use EndedBy::Operator;
+use Remedy::{FixThenRun, FromRecords, Run};
 use alloc::{borrow::Cow, format};
 
 /// Why something is done or not done.
@@ -69,6 +71,8 @@ pub enum ReasonCode {
     RegistryLost,
     /// The lock table was restored from an older copy.
     RegistryOutdated,
+    /// An agent votes that is too old to run beside this one.
+    AgentTooOld,
     /// The lock table or the bucket does not answer, or refuses the agent.
     StoreUnreachable,
     /// A record can't be read by this version, or is damaged.
@@ -221,24 +225,23 @@ impl ReasonCode {
             | Self::ReplaceNeeded
             | Self::SettingsConflict
             | Self::StoppedByOperator
-            | Self::UnattendedMember => EndedBy::Operator(Remedy::FromRecords),
+            | Self::UnattendedMember => Operator(FromRecords),
             Self::BucketLost
             | Self::CertificateExpired
             | Self::EtcdRefuses
             | Self::EtcdTooOld
             | Self::StoreUnreachable
-            | Self::StoresUnproven => EndedBy::Operator(Remedy::Run(&["requorum", "doctor"])),
-            Self::GateMissing => EndedBy::Operator(Remedy::Run(&["requorum", "setup"])),
-            Self::NoSeat => EndedBy::Operator(Remedy::Run(&["requorum", "join", "--dry-run"])),
+            | Self::StoresUnproven => Operator(Run(&["requorum", "doctor"])),
+            Self::GateMissing => Operator(Run(&["requorum", "setup"])),
+            Self::NoSeat => Operator(Run(&["requorum", "join", "--dry-run"])),
             Self::Foreign | Self::SeatTaken | Self::SeatsDiffer => {
-                EndedBy::Operator(Remedy::FixThenRun(&["systemctl", "restart", "requorum"]))
+                Operator(FixThenRun(&["systemctl", "restart", "requorum"]))
             }
-            Self::SaveFailed => EndedBy::Operator(Remedy::FixThenRun(&["requorum", "save"])),
-            Self::EtcdAlarm => EndedBy::Operator(Remedy::Run(&["requorum", "check"])),
-            Self::NoSnapshot => {
-                EndedBy::Operator(Remedy::Run(&["requorum", "snapshot", "ls", "--all"]))
-            }
-            Self::RegistryOutdated => EndedBy::Operator(Remedy::Run(&["requorum", "repair-table"])),
+            Self::AgentTooOld => Operator(FixThenRun(&["requorum", "status"])),
+            Self::SaveFailed => Operator(FixThenRun(&["requorum", "save"])),
+            Self::EtcdAlarm => Operator(Run(&["requorum", "check"])),
+            Self::NoSnapshot => Operator(Run(&["requorum", "snapshot", "ls", "--all"])),
+            Self::RegistryOutdated => Operator(Run(&["requorum", "repair-table"])),
             Self::AboveThreshold
             | Self::CoolingDown
             | Self::DataLost
@@ -281,6 +284,6 @@ impl ReasonCode {
 
     /// Whether only an operator can resolve the condition. Such reasons are shown first.
     pub const fn needs_operator(self) -> bool {
-        matches!(self.ended_by(), EndedBy::Operator(_))
+        matches!(self.ended_by(), Operator(_))
     }
 }

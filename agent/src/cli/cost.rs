@@ -16,7 +16,7 @@ use protocol::wire::Keys;
 pub(super) async fn run(context: &Context<'_>, watch: Option<u64>) -> Result<(), Problem> {
     let measured = measure(context).await.map_err(|problem| problem.clause());
     let print = |status: &StatusDocument, output| {
-        let known = status.overview.as_ref().map(|it| it.storage.clone()).unwrap_or_default();
+        let known = status.overview.storage.clone();
         let storage = measured.clone().map(|(stored, versions, export_every)| {
             StorageCost::new(stored, versions, known.is_pruned == Some(true), export_every)
         });

@@ -41,8 +41,8 @@ pub(super) async fn show(
     let mut is_first = true;
     loop {
         let mut status = client.status(reads_bucket).await?;
-        if let Some((begun, overview)) = Begun::read().zip(status.overview.as_mut()) {
-            begun.advise(overview);
+        if let Some(begun) = Begun::read() {
+            begun.advise(&mut status.overview);
         }
         if watch.is_some() {
             render::next_round(std::mem::take(&mut is_first), context.output);
@@ -66,7 +66,7 @@ fn check_health(status: &StatusDocument) -> Result<(), Problem> {
         return Err(alarm_problem(alarm));
     }
     let unattended = status.reasons.iter().find(|reason| reason.code == "UNATTENDED_MEMBER");
-    let degraded = status.overview.as_ref().filter(|it| it.state == ClusterState::Degraded.name());
+    let degraded = Some(&status.overview).filter(|it| it.state == ClusterState::Degraded.name());
     match (status.verdict.as_str(), healthy) {
         ("quorum-alive", true) => unattended
             .map(|it| Problem::new(Code::Degraded, it.text.clone()).because(it.code.clone()))
@@ -87,7 +87,7 @@ fn blocking_problem(status: &StatusDocument) -> Option<Problem> {
         let sentence = format!("an operator paused automation: {why}");
         Problem::new(Code::Paused, sentence).next("requorum resume")
     });
-    let shared = status.overview.iter().flat_map(|it| &it.reasons).map(|it| &it.reason);
+    let shared = status.overview.reasons.iter().map(|it| &it.reason);
     let split = shared.filter(|reason| reason.code == TWO_CLUSTERS);
     let reason = split.chain(&status.reasons).find_map(|reason| {
         // it keeps only one node out of a restore, so a lost quorum is reported instead
@@ -108,7 +108,7 @@ fn exit_code_of(reason: &str) -> Option<Code> {
         "FOREIGN" | "NO_SEAT" | "SEATS_DIFFER" | TWO_CLUSTERS => Code::Foreign,
         "SEAT_TAKEN" => Code::Held,
         "PAUSED" => Code::Paused,
-        "SETTINGS_CONFLICT" => Code::Refused,
+        "AGENT_TOO_OLD" | "SETTINGS_CONFLICT" => Code::Refused,
         "NO_SNAPSHOT" => Code::NoSnapshot,
         _ => return None,
     })
@@ -265,7 +265,7 @@ mod tests {
             let mut status: StatusDocument = serde_json::from_str(golden).expect("a status");
             status.verdict = "quorum-alive".into();
             status.members.clear();
-            status.overview.as_mut().expect("an overview").state = state.name().into();
+            status.overview.state = state.name().into();
             check_health(&status).map_err(|it| it.code)
         };
         assert_eq!(code(ClusterState::Healthy), Ok(()));

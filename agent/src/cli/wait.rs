@@ -184,7 +184,7 @@ impl Wait {
             printed = due;
             *shown = lines;
             round += 1;
-            let mut members = answer.iter().flat_map(|it| &it.overview).flat_map(|it| &it.members);
+            let mut members = answer.iter().flat_map(|it| &it.overview.members);
             if let Some(progress) = members.find_map(|member| member.progress.as_ref()) {
                 render::progress(progress, round, context.output);
             }
@@ -198,7 +198,7 @@ async fn known_status(client: &ClusterClient) -> Result<StatusDocument, Problem>
     let deadline = Instant::now() + Duration::from_millis(COMMAND_TIMEOUT.0);
     loop {
         let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
-        if status.uid.is_some() && status.overview.is_some() {
+        if status.uid.is_some() {
             return Ok(status);
         }
         if Instant::now() >= deadline {
@@ -217,9 +217,10 @@ fn cannot_follow(why: String) -> Problem {
 
 /// The state of the members with the agents' next step, and then what is asked of an operator.
 fn describe(status: &StatusDocument) -> Vec<String> {
-    let Some(overview) = status.overview.as_ref().filter(|_| status.uid.is_some()) else {
+    if status.uid.is_none() {
         return vec![status.waiting.clone()];
-    };
+    }
+    let overview = &status.overview;
     let members = overview.members.iter().map(|member| format!("{} {}", member.name, member.state));
     let members = Vec::from_iter(members).join(", ");
     let condition =

@@ -52,7 +52,7 @@ pub(super) async fn save(context: &Context<'_>, timer: bool) -> Result<(), Probl
         ask_if_there::<StatusDocument>(&socket, &AgentRequest::Status).await.ok().flatten()
     };
     let progress = async || {
-        let members = status().await?.overview?.members;
+        let members = status().await?.overview.members;
         members
             .into_iter()
             .find(|it| context.settings().is_ok_and(|own| own.name == it.name))?

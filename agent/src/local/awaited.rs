@@ -62,15 +62,14 @@ impl Goal {
         if matches!(self, Self::Voter(name) if has_state(status, name, MemberState::NoQuorum)) {
             return false;
         }
-        let step = status.overview.as_ref().map(|overview| overview.next.step.as_str());
-        let has_no_work = matches!(step, Some("nothing" | "await-request"));
+        let has_no_work = matches!(&*status.overview.next.step, "nothing" | "await-request");
         has_no_seat(status) || (has_no_work && has_healthy_quorum(status))
     }
 }
 
 /// Whether this node is outside the cluster. Its status then shows nothing else.
 fn has_no_seat(status: &StatusDocument) -> bool {
-    let first = status.overview.as_ref().and_then(|overview| overview.reasons.first());
+    let first = status.overview.reasons.first();
     status.uid.is_none() && first.is_some_and(|it| it.reason.code == ReasonCode::NoSeat.name())
 }
 
@@ -92,8 +91,7 @@ fn is_healthy(status: &StatusDocument, name: &str) -> bool {
 }
 
 fn has_state(status: &StatusDocument, name: &str, state: MemberState) -> bool {
-    let mut members = status.overview.iter().flat_map(|overview| &overview.members);
-    members.any(|it| it.name == name && it.state == state.name())
+    status.overview.members.iter().any(|it| it.name == name && it.state == state.name())
 }
 
 fn has_healthy_quorum(status: &StatusDocument) -> bool {

@@ -79,9 +79,8 @@ pub struct StatusDocument {
     /// The time of the oldest write that is not in a snapshot, or null.
     #[serde(default)]
     pub unsaved_since: Option<u64>,
-    /// The cluster at a glance, the same on every node; null from an agent of the first release.
-    #[serde(default)]
-    pub overview: Option<OverviewDocument>,
+    /// The cluster at a glance, the same on every node.
+    pub overview: OverviewDocument,
     /// The checks of the backups; null until the records were read.
     pub checks: Option<ChecksDocument>,
     /// The rules that act on this node.
@@ -205,9 +204,9 @@ pub(crate) fn status(view: &AgentView) -> StatusDocument {
     };
     // an agent that is only waiting for the leader has no useful reason of its own
     let is_own = |first: &&ReasonDocument| first.code != ReasonCode::LeaseHeld.name();
-    let shared = overview.iter().flat_map(|overview| &overview.reasons).map(|it| &it.reason).next();
+    let shared = overview.reasons.first().map(|it| &it.reason);
     let first = reasons.first().filter(is_own).or(shared).or_else(|| reasons.first());
-    let is_lost = overview.as_ref().is_some_and(|overview| overview.is_lost_long);
+    let is_lost = overview.is_lost_long;
     StatusDocument {
         waiting: first.map(|reason| reason.text.clone()).unwrap_or_default(),
         verdict: verdict(if is_lost { QuorumState::QuorumLost } else { status.verdict }).into(),

@@ -27,7 +27,7 @@ pub(super) struct NewestSnapshot(Arc<Mutex<Option<Listing>>>);
 impl NewestSnapshot {
     /// Leaves the status as it is if the bucket can't be read.
     pub(super) async fn add_to(&self, status: &mut StatusDocument, executor: &Executor) {
-        let (Some(uid), Some(overview)) = (&status.uid, &mut status.overview) else { return };
+        let (Some(uid), overview) = (&status.uid, &mut status.overview) else { return };
         let Ok(Some(listed)) = timeout(TIMEOUT, self.read(executor, uid, status.inc)).await else {
             return;
         };

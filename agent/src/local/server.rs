@@ -23,7 +23,7 @@ use protocol::{
     coordinator as core,
     reason::{Reason, ReasonCode},
     registry,
-    turn::Command,
+    turn::{Command, CommandReply},
     version::EtcdVersion,
 };
 use std::{
@@ -90,11 +90,9 @@ impl StatusSource {
         status.rules = executor.rules();
         status.promise = executor.promise();
         status.bundle = executor.bundle();
-        if let Some((text, overview)) =
-            status.bundle.as_ref().and_then(|it| it.conflict()).zip(status.overview.as_mut())
-        {
+        if let Some(text) = status.bundle.as_ref().and_then(|it| it.conflict()) {
             let argv = ["systemctl", "disable", "--now", "requorum"].map(Into::into).into();
-            overview.ask_only(ReasonCode::SettingsConflict, text, argv);
+            status.overview.ask_only(ReasonCode::SettingsConflict, text, argv);
         }
         Some(status)
     }
@@ -212,7 +210,7 @@ pub(crate) async fn ask(
     ) {
         // This node's settings may name other members, or give them other numbers, and its clock may be wrong.
         let Some(view) = ask_loop(messages, AgentMessage::Status).await else { return ending() };
-        now = view.overview.map_or(0, |overview| overview.now);
+        now = view.overview.now;
         match view.status {
             Ok(status) => seats = status.members,
             // a new node may attest the machine that it replaces
@@ -246,7 +244,7 @@ async fn preview(
         };
     // A dry run reads no manifest, so only the preview compares versions.
     let too_old = preview.obstacles.iter().find(|it| it.code == ReasonCode::EtcdTooOld);
-    let too_old = too_old.cloned().map(core::CommandReply::Refused).map(document);
+    let too_old = too_old.cloned().map(CommandReply::Refused).map(document);
     let refusal = if tried.accepted { too_old } else { Some(tried) };
     Some(serde_json::json!(PreviewAnswer { refusal, ..preview.into() }))
 }
@@ -260,13 +258,13 @@ const fn restore_request(
     registry::RestoreRequest { rollback, source, scope: Vec::new(), by, because, attempt: None }
 }
 
-fn document(reply: core::CommandReply) -> ReplyDocument {
+fn document(reply: CommandReply) -> ReplyDocument {
     let with_reason =
         |accepted, reason: Reason| ReplyDocument::new(accepted, reason.code.name(), reason.text);
     match reply {
-        core::CommandReply::Accepted(reason) => with_reason(true, reason),
-        core::CommandReply::Refused(reason) => with_reason(false, reason),
-        core::CommandReply::Saved(manifest) => ReplyDocument {
+        CommandReply::Accepted(reason) => with_reason(true, reason),
+        CommandReply::Refused(reason) => with_reason(false, reason),
+        CommandReply::Saved(manifest) => ReplyDocument {
             saved: Some(SavedDocument::from(&*manifest)),
             ..ReplyDocument::new(
                 true,

@@ -74,10 +74,8 @@ pub fn metrics_text(status: &StatusDocument) -> String {
     }
     members(&mut page, &status.members);
     snapshots(&mut page, status);
-    if let Some(overview) = &status.overview {
-        cluster(&mut page, status, overview);
-        nodes(&mut page, overview);
-    }
+    cluster(&mut page, status, &status.overview);
+    nodes(&mut page, &status.overview);
     page.gauge(
         "reason",
         "Why the agent acts or waits; docs/reference/reason-codes.md explains the codes.",

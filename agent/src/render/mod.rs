@@ -173,9 +173,10 @@ pub(crate) fn bill(
     complete: impl FnOnce(CostDocument) -> CostDocument,
     output: OutputFormat,
 ) {
-    let overview = document.overview.as_ref().filter(|overview| !overview.members.is_empty());
-    let Some(overview) = overview else { return status(document, output) };
-    let members = overview.members.iter().map(|it| (it.name.clone(), it.requests.clone()));
+    if document.overview.members.is_empty() {
+        return status(document, output);
+    }
+    let members = document.overview.members.iter().map(|it| (it.name.clone(), it.requests.clone()));
     show(&complete(CostDocument::new(members)), cost_text, output);
 }
 

@@ -79,7 +79,7 @@ const WHOLE: Extent = Extent { omitted: 0, lines: usize::MAX, choices: usize::MA
 
 /// `status` as text.
 pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
-    let Some(overview) = &status.overview else { return of_earlier_agent(status) };
+    let overview = &status.overview;
     let is_restoring = overview.state == "restoring";
     let is_noted = |code: &str| {
         NOTED.iter().any(|noted| noted.name() == code)
@@ -183,7 +183,7 @@ fn optional_restore(overview: &OverviewDocument) -> String {
 
 /// `explain` as text.
 pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
-    let Some(overview) = &status.overview else { return of_earlier_agent(status) };
+    let overview = &status.overview;
     let mut parts = vec![head(status, overview, colours, WHOLE), what_to_do(overview, WHOLE)];
     let reasons: Vec<_> =
         overview.reasons.iter().map(|it| (it.reason.code.as_str(), it.sentence())).collect();
@@ -407,11 +407,7 @@ fn old_data(member: &MemberOverview, now: u64) -> Option<String> {
 }
 
 fn cluster(status: &StatusDocument) -> String {
-    let at = status
-        .overview
-        .as_ref()
-        .map(|overview| format!(", at {}", moment(overview.now)))
-        .unwrap_or_default();
+    let at = format!(", at {}", moment(status.overview.now));
     let Some(uid) = &status.uid else { return format!("unknown{at}") };
     // `approve` needs the number of the attempt
     let is_under_way = !matches!(status.phase.as_str(), "genesis" | "idle") && status.attempt > 0;
@@ -428,24 +424,4 @@ fn cluster(status: &StatusDocument) -> String {
         "{uid}, incarnation {}, phase {}{attempt}{parked}{leader}{at}",
         status.inc, status.phase
     )
-}
-
-/// The status from an agent of the first release, until it is restarted after an upgrade.
-fn of_earlier_agent(status: &StatusDocument) -> String {
-    let vote = |member: &MemberDocument| match &member.vote {
-        Some(vote) if member.fresh => vote.clone(),
-        Some(_) | None => "unreachable".into(),
-    };
-    let reasons = status.reasons.iter().map(|reason| (reason.code.as_str(), reason.text.clone()));
-    let mut lines: Vec<(&str, String)> = reasons.collect();
-    lines.extend(status.members.iter().map(|member| (member.name.as_str(), vote(member))));
-    lines.extend(status.missing.iter().map(|text| ("missing", text.clone())));
-    lines.extend(status.paused.clone().map(|because| ("paused", because)));
-    lines.extend(records(status));
-    lines.push(("cluster", cluster(status)));
-    lines.push((
-        "note",
-        "this node's agent is older than this command: restart it to see more".into(),
-    ));
-    format!("{}: {}\n\n{}", status.verdict, one_line(&status.waiting), labelled(&lines))
 }

@@ -16,7 +16,6 @@ use protocol::{
     cluster::MemberId,
     observation::{Alarm, AlarmKind, ProbeResult},
 };
-use serde_json::Value;
 use std::{
     fs,
     path::Path,
@@ -153,33 +152,6 @@ fn the_program_works_under_the_name_etcdadm() {
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
 }
 
-/// Whether a document has each field of an earlier one, with the same value.
-fn has_all(now: &Value, before: &Value) -> bool {
-    match (now, before) {
-        (Value::Object(now), Value::Object(before)) => {
-            before.iter().all(|(name, was)| now.get(name).is_some_and(|it| has_all(it, was)))
-        }
-        (Value::Array(now), Value::Array(before)) => {
-            now.len() == before.len() && now.iter().zip(before).all(|(it, was)| has_all(it, was))
-        }
-        (_, _) => now == before,
-    }
-}
-
-#[test]
-fn documents_of_version_1_are_read_and_shown() {
-    for name in ["quiet", "recovering", "unknown"] {
-        let path = format!("{}/tests/golden/status_{name}.json", env!("CARGO_MANIFEST_DIR"));
-        let text = fs::read_to_string(&path).expect("the fixed document is there");
-        let status: StatusDocument = serde_json::from_str(&text).expect("a valid document");
-        let json = |text: &str| serde_json::from_str::<Value>(text).expect("JSON");
-        assert!(has_all(&json(&render::json_text(&status)), &json(&text)), "{name} lost a field");
-        golden(&format!("status_{name}.txt"), &render::status_text(&status, Colours::Off));
-        golden(&format!("explain_{name}.txt"), &render::explain_text(&status, Colours::Off));
-        golden(&format!("metrics_{name}.txt"), &render::metrics_text(&status));
-    }
-}
-
 /// The document is from a drill in which two disks were emptied.
 #[test]
 fn a_lost_quorum_is_shown_in_words_with_or_without_colours() {
@@ -208,7 +180,7 @@ fn each_outage_fits_on_a_screen_and_explain_has_every_command() {
     assert!(files.len() >= 10);
     let parse = |text: &str| serde_json::from_str::<StatusDocument>(text).expect("a document");
     let texts = Vec::from_iter(files.iter().map(|it| fs::read_to_string(it).expect("it is read")));
-    let everything = texts.iter().flat_map(|it| parse(it).overview.expect("one").actions);
+    let everything = texts.iter().flat_map(|it| parse(it).overview.actions);
     let everything = Vec::from_iter(everything);
     for (file, text) in files.iter().zip(&texts) {
         let name = file.file_stem().expect("a name").display();
@@ -217,7 +189,7 @@ fn each_outage_fits_on_a_screen_and_explain_has_every_command() {
         let renamed =
             (1..=3).fold(text.clone(), |text, it| text.replace(&format!("etcd{it}"), &long(it)));
         let mut crowded = parse(text);
-        let overview = crowded.overview.as_mut().expect("an overview");
+        let overview = &mut crowded.overview;
         overview.actions.clone_from(&everything);
         overview.asked = everything.iter().map(ActionDocument::sentence).collect();
         for status in [parse(text), parse(&renamed), crowded] {
@@ -228,7 +200,7 @@ fn each_outage_fits_on_a_screen_and_explain_has_every_command() {
             let lines = Vec::from_iter(
                 whole.lines().map(|it| Vec::from_iter(it.split_whitespace()).join(" ")),
             );
-            for action in status.overview.iter().flat_map(|it| &it.actions) {
+            for action in &status.overview.actions {
                 assert!(lines.contains(&action.words().join(" ")), "{action:?}: {whole}");
             }
         }

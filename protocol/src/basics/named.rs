@@ -64,6 +64,7 @@ names!(Phase {
 names!(ReasonCode {
     AboveThreshold = "ABOVE_THRESHOLD",
     AddressChanged = "ADDRESS_CHANGED",
+    AgentTooOld = "AGENT_TOO_OLD",
     AllWell = "ALL_WELL",
     ApprovalNeeded = "APPROVAL_NEEDED",
     Blind = "BLIND",

@@ -16,7 +16,7 @@ use crate::{
 use alloc::{format, string::String, vec::Vec};
 
 impl<'a> ClusterView<'a> {
-    /// The peer URL in the settings of the seat's owner; `None` for an agent of the first release.
+    /// The peer URL in the settings of the seat's owner; `None` if the first release recorded that owner.
     fn configured_url(&self, seat_id: SeatId) -> Option<&'a str> {
         Some(&self.records.seat(seat_id).owner.as_ref()?.location.as_ref()?.peer_url)
     }
@@ -37,8 +37,8 @@ impl<'a> ClusterView<'a> {
         (record.owner.as_ref()?.instance == record.ran.as_ref()?.instance).then_some(url)
     }
 
-    /// The seat with its successor's URLs, if the successor has a different peer URL. An older agent does not qualify:
-    /// it records no client URL, and claims a seat without the check in [`Self::why_stray`].
+    /// The seat with its successor's URLs, if the successor has a different peer URL. An owner on record
+    /// without a client URL does not qualify: it claimed the seat without the check in [`Self::why_stray`].
     pub(crate) fn successor(&self, seat: &Seat) -> Option<Seat> {
         let peer_url = self.unknown_url(seat).filter(|_| self.new_url(seat).is_none())?.into();
         let client_url = self.records.seat(seat.id).owner.as_ref()?.client_url.clone()?;
@@ -60,9 +60,7 @@ impl<'a> ClusterView<'a> {
         }
         let Seat { name, peer_url, .. } = seat;
         let next = match holder {
-            Some(old) if self.mine.is_gone(old) || self.is_terminated(old) => {
-                return self.check_agents(&[seat.id]).err();
-            }
+            Some(old) if self.mine.is_gone(old) || self.is_terminated(old) => return None,
             Some(old) => format!(
                 "If it replaces machine {old}, which is permanently gone, run `requorum attest {name} --because TEXT`"
             ),

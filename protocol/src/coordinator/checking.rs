@@ -27,7 +27,7 @@ use crate::{
     turn::{EtcdEffect, Lane},
     version::EtcdVersion,
 };
-use alloc::{boxed::Box, format, string::String, vec::Vec};
+use alloc::{format, string::String, vec::Vec};
 
 /// The snapshot intervals between two looks. The tenth leaves time to repeat one that has failed.
 const INTERVALS_PER_LOOK: u64 = 9;
@@ -179,26 +179,7 @@ impl Checks {
         let regular = self.own.regular.iter().filter(|_| view.timers().snapshot.0 > 0);
         let mut targets = Vec::from_iter(regular.chain(&self.own.latest).cloned());
         targets.dedup_by(|one, other| one.key == other.key);
-        // Older agents name their snapshots only in their votes.
-        let older = view.ctrl.seats.iter().filter(|seat| !self.read.contains_key(&seat.id));
-        let votes = older.filter_map(|seat| view.core.known.votes.last(seat.id));
-        let voted = votes.filter(|vote| vote.doubt.is_none()).flat_map(|vote| &vote.manifest);
-        let newer = voted.filter(|key| {
-            Manifest::is_key(key, source::lineage(view.ctrl))
-                && targets
-                    .iter()
-                    .all(|it| Manifest::revision_of(&it.key) < Manifest::revision_of(key))
-        });
-        match newer.max().cloned() {
-            Some(key) => Vec::from([SavedSnapshot {
-                base: key.clone(),
-                key,
-                applied: 0,
-                taken: 0,
-                began: None,
-            }]),
-            None => targets,
-        }
+        targets
     }
 
     /// The last report of a seat's agent.

@@ -310,19 +310,6 @@ impl<'a> ClusterView<'a> {
         self.records.seat(seat_id).is_vacant() && self.vote(seat_id).is_none()
     }
 
-    /// Refuses a change of the seats while an agent, apart from those of the seats `leaving`, is too old for it.
-    pub(crate) fn check_agents(&self, leaving: &[SeatId]) -> Result<(), Reason> {
-        let mut older = self.ctrl.older_agents(self.records);
-        let Some(Seat { name, .. }) = older.find(|seat| !leaving.contains(&seat.id)) else {
-            return Ok(());
-        };
-        let text = alloc::format!(
-            "the agent of {name} is too old for this change of members: upgrade and restart it, or if its \
-             machine is permanently gone, run `requorum attest {name} --because TEXT`"
-        );
-        Err(Reason::new(ReasonCode::ReplaceWaits, text))
-    }
-
     /// Whether the records list a member as a voter.
     pub(crate) fn is_recorded_voter(&self, id: MemberId) -> bool {
         self.ctrl.members.iter().any(|member| member.id == id)

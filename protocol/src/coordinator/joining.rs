@@ -149,7 +149,7 @@ impl<'a> ClusterView<'a> {
         if let Some(why) = conflict.or_else(|| self.certificate_conflict(&me.peer_url)) {
             return refuse(ReasonCode::SettingsConflict, format!("this node can't join: {why}"));
         }
-        self.check_agents(&Vec::from_iter(old.map(|old| old.id))).map(|()| me)
+        Ok(me)
     }
 
     /// Why the data dir must not be moved aside for a new member.

@@ -15,6 +15,7 @@ mod state;
 mod cluster_view;
 mod alarms;
 mod outdated;
+mod older_agents;
 mod genesis;
 mod addresses;
 mod without_seat;

@@ -169,8 +169,7 @@ impl ClusterView<'_> {
         if self.records.is_one_object { SAVES_PER_CLAIM } else { 1 }
     }
 
-    /// Records the slow pace once every agent votes `calm`. Agents of the first release never vote `calm`, so the pace
-    /// stays fast while one of them has a seat.
+    /// Records the slow pace once every agent votes `calm`.
     fn slow_down(&self) -> Option<Step> {
         if self.ctrl.pace != AgentPace::Fast
             || !self.core.is_calm(self.now)

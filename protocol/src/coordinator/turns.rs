@@ -295,6 +295,7 @@ impl Coordinator {
                         taking any action";
             return Err(Reason::new(ReasonCode::Blind, text));
         }
+        self.beside_older_agents(now).map_or(Ok(()), Err)?;
         let view = self.last_view(now)?;
         self.outdated(view.ctrl).map_or(Ok(view), Err)
     }

@@ -129,19 +129,8 @@ impl<'a> ClusterView<'a> {
         }
         let (id, peer_url) = match self.data().log {
             LogState::Present { cluster_id, member_id } if Some(cluster_id) == ctrl.cluster_id => {
-                let serves =
-                    self.answer().is_some_and(|it| it.linearizable && it.member_id == member_id);
-                match ctrl.unattended.iter().find(|member| member.id == member_id) {
-                    Some(member) if !member.learner => (member_id, &member.peer_url),
-                    // while older agents run, a manually added voter is recorded only as drift
-                    None if serves
-                        && ctrl.drift.is_some()
-                        && !self.is_recorded_voter(member_id) =>
-                    {
-                        (member_id, &configured.peer_url)
-                    }
-                    Some(_) | None => return None,
-                }
+                let member = ctrl.unattended.iter().find(|it| it.id == member_id && !it.learner)?;
+                (member_id, &member.peer_url)
             }
             LogState::Missing if self.is_stopped() => {
                 let mut unstarted = ctrl.unattended.iter().filter(|member| !member.started);
@@ -150,9 +139,6 @@ impl<'a> ClusterView<'a> {
             }
             LogState::Present { .. } | LogState::Missing | LogState::Unreadable(_) => return None,
         };
-        if let Some(reason) = self.await_upgrade() {
-            return Some(Step::Wait(reason));
-        }
         let change = self.add_seat(ctrl.clone(), configured, peer_url)?;
         let text = format!("adds a seat for {}, which is etcd's member {id}", configured.name);
         Step::act(TableEffect::Write(change), ReasonCode::NoSeat, text)
@@ -225,7 +211,7 @@ impl<'a> ClusterView<'a> {
             let text = format!("this machine belongs to {}, not to {old}", other.name);
             return refuse(ReasonCode::Foreign, text);
         }
-        if let Some(reason) = self.await_upgrade().or_else(|| self.core.await_fast_pace(ctrl)) {
+        if let Some(reason) = self.core.await_fast_pace(ctrl) {
             return Err(reason);
         }
         let (votes, timers) = (&self.core.known.votes, self.timers());
@@ -252,18 +238,5 @@ impl<'a> ClusterView<'a> {
     pub(crate) fn is_planned(&self, seat_id: SeatId) -> bool {
         let ran = self.records.seat(seat_id).ran.as_ref();
         self.ctrl.is_member(seat_id) && ran.is_none_or(|ran| ran.inc < self.ctrl.inc)
-    }
-
-    /// Refuses while a seat has an agent of the first release. Such agents number the seats by the names in their own
-    /// settings. After a change of the seats, `attest` and `replace` would act on the wrong member there.
-    fn await_upgrade(&self) -> Option<Reason> {
-        let is_old = |seat: &&Seat| {
-            self.records.seat(seat.id).owner.as_ref().is_some_and(|owner| owner.location.is_none())
-        };
-        let name = &self.ctrl.older_agents(self.records).find(is_old)?.name;
-        let text = format!(
-            "seats can't be added or renamed until all agents are upgraded: upgrade and restart the agent on {name}"
-        );
-        Some(Reason::new(ReasonCode::NoSeat, text))
     }
 }

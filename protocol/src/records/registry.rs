@@ -346,8 +346,7 @@ pub struct Owner {
     pub rvn: String,
     /// Where the agent's member is; `None` if an earlier version wrote the record.
     pub location: Option<MemberLocation>,
-    /// The client URL of the agent's member. Only agents that follow etcd's member list record it
-    /// (`docs/protocol/mixed-versions.md#mixed-agents`).
+    /// The client URL of the agent's member. `None` if a release before 0.3.0 wrote the record.
     pub client_url: Option<String>,
 }
 

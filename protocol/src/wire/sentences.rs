@@ -1,4 +1,4 @@
-//! Writes and reads the sentences whose meaning agents of all releases take from their words: `drift` in the cluster
+//! Writes and reads the sentences whose meaning agents take from their words: `drift` in the cluster
 //! record, and the reasons with a [`Detail`] in the reports. The words must never change.
 
 use crate::{
@@ -20,7 +20,6 @@ const DETAILS: [(Detail, &str, ReasonCode, &str); 7] = [
         Detail::AttestedState,
         "attested-state",
         ReasonCode::SettingsConflict,
-        // Older agents compare the whole sentence, so nothing may follow.
         "this node still has the state of a machine that was attested to be gone: stop its agent, move the contents \
          of its state and data directories aside, and start the agent again",
     ),

@@ -20,7 +20,6 @@ use sim_drill::{
 };
 use sim_pace::Pace;
 use std::{
-    collections::BTreeMap,
     path::Path,
     time::{Duration, Instant},
 };
@@ -40,11 +39,11 @@ pub(super) const COLUMNS: [&[&str]; 5] = [
 const COMMANDS: [&str; 4] =
     ["snapshot ls", "snapshot ls --limit 1", "snapshot prune --dry-run", "snapshot verify"];
 
-/// Measures, and writes the page. `released`: the program of the first release, which is compared if it exists.
+/// Measures, and writes the page.
 ///
 /// # Errors
 /// If any step failed, because then a figure could be wrong.
-pub async fn run(options: &DrillOptions, released: &Path, file: &Path) -> Fallible<String> {
+pub async fn run(options: &DrillOptions, file: &Path) -> Fallible<String> {
     let mut clusters = Vec::new();
     for lock in [LockKind::DynamoDb, LockKind::S3] {
         for members in [3, 5, 7] {
@@ -72,7 +71,7 @@ pub async fn run(options: &DrillOptions, released: &Path, file: &Path) -> Fallib
         rows += &format!("| {members} | {lock} |{}\n", cells.collect::<String>());
     }
     clusters.truncate(1);
-    let commands = time_commands(&mut clusters[0], released).await?;
+    let commands = time_commands(&mut clusters[0]).await?;
     let part = format!(
         "{}\n\n`make bench-growth` measures this and writes this part, on {}.\n\n\
          Calls of one agent in a minute at the fast pace, with the timers of production and a write a second, counted for {MINUTES} \
@@ -172,38 +171,23 @@ async fn add_snapshots(cluster: &Cluster) -> Fallible<()> {
 }
 
 /// The table of commands. They run as the operator, whose calls are counted apart from the agents'.
-async fn time_commands(cluster: &mut Cluster, released: &Path) -> Fallible<String> {
-    let own = cluster.hosts[0].binary().to_owned();
+async fn time_commands(cluster: &mut Cluster) -> Fallible<String> {
     for (name, value) in cluster.stores.env(Client::Operator) {
         cluster.hosts[0].set(&name, &value);
     }
-    let programs =
-        Vec::from_iter([&own, released].into_iter().filter(|it| it.exists()).enumerate());
-    let mut rows = String::from(if released.exists() {
-        "| command | calls | seconds | calls of the first release | its seconds |\n|---|--:|--:|--:|--:|\n"
-    } else {
-        "| command | calls | seconds |\n|---|--:|--:|\n"
-    });
+    let mut rows = String::from("| command | calls | seconds |\n|---|--:|--:|\n");
     for command in COMMANDS {
-        let mut samples: BTreeMap<usize, Vec<(f64, u64)>> = BTreeMap::new();
-        for (which, program) in programs.repeat(ROUNDS) {
-            // the first release has no --limit
-            let command = command.trim_end_matches(if which == 0 { "" } else { " --limit 1" });
-            cluster.hosts[0].install(program);
+        let mut samples = Vec::new();
+        for _ in 0..ROUNDS {
             let calls = || cluster.stores.calls(Client::Operator).values().sum::<u64>();
             let (before, begun) = (calls(), Instant::now());
             run_command(&cluster.hosts[0], command).await?;
-            samples
-                .entry(which)
-                .or_default()
-                .push((begun.elapsed().as_secs_f64(), calls() - before));
+            samples.push((begun.elapsed().as_secs_f64(), calls() - before));
         }
-        samples.values_mut().for_each(|all| all.sort_by(|one, other| one.0.total_cmp(&other.0)));
-        let cells = samples.values().map(|all| {
-            let ((median, calls), least, most) = (all[ROUNDS / 2], all[0].0, all[ROUNDS - 1].0);
-            format!(" {calls} | {median:.2} ({least:.2} to {most:.2}) |")
-        });
-        rows += &format!("| `{command}` |{}\n", cells.collect::<String>());
+        samples.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let ((median, calls), least, most) =
+            (samples[ROUNDS / 2], samples[0].0, samples[ROUNDS - 1].0);
+        rows += &format!("| `{command}` | {calls} | {median:.2} ({least:.2} to {most:.2}) |\n");
     }
     Ok(rows)
 }

@@ -30,7 +30,7 @@ pub struct AgentView {
     /// The coordinator's outlook, if the state is known.
     pub outlook: Option<Outlook>,
     /// The picture that all reports give.
-    pub overview: Option<OverviewDocument>,
+    pub overview: OverviewDocument,
     /// When snapshots were last pruned, or else when the history was begun.
     pub unpruned_since: Option<u64>,
     /// Since when there are writes that no snapshot holds.

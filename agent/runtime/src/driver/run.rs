@@ -357,14 +357,14 @@ impl Agent {
     }
 
     fn view(&mut self) -> AgentView {
-        let (status, outlook) = (self.core.status(self.now()), self.core.outlook(self.now()).ok());
-        let own = self.report(status.as_ref().ok().zip(outlook.as_ref()));
+        let (status, outlook) = (self.core.status(self.now()), self.core.outlook(self.now()));
+        let own = self.report(status.as_ref().ok().zip(outlook.as_ref().ok()));
         let mut shared = self.executor.reports.lock();
         shared.divergence.open_choice = self.core.open_choice(self.now());
         shared.divergence.is_set_aside = self.core.has_set_history_aside(self.now());
         shared.checks = self.core.check_summary(self.now()).map(Into::into);
         let overview = match (&status, &outlook) {
-            (Ok(status), Some(outlook)) => {
+            (Ok(status), Ok(outlook)) => {
                 let own = (self.seat_in(status).filter(|_| !self.observes), &own);
                 let (reports, pruned) =
                     (&shared.read, shared.unpruned_since.map(|_| shared.pruned));
@@ -372,10 +372,9 @@ impl Agent {
                 let awaited = &self.core.awaited_nodes(self.now());
                 let sources =
                     OverviewSources { status, outlook, diverged, awaited, reports, own, pruned };
-                Some(sources.overview())
+                sources.overview()
             }
-            (Ok(_), None) => None,
-            (Err(why), _) => Some(OverviewDocument::unknown(why, &own, self.observes)),
+            (Err(why), _) | (_, Err(why)) => OverviewDocument::unknown(why, &own, self.observes),
         };
         let members = status.as_ref().map_or(&[][..], |status| &status.members);
         let reports =
@@ -387,22 +386,22 @@ impl Agent {
             action.text.extend(warning.map(|text| format!(". Warning: {text}")));
         }
         let promise = self.core.promise(now, &reports).filter(|_| advice.actions.is_empty());
-        let nodes = overview.iter().flat_map(|it| &it.members);
+        let nodes = overview.members.iter();
         let work = Vec::from_iter(nodes.filter_map(|it| Some((&*it.name, it.progress.as_ref()?))));
         shared.promise = promise.map(|it| PromiseDocument::new(it, own.written, &work));
         name_long_work(&mut advice.actions, &work);
-        let mut overview = overview.map(|it| it.with_advice(&advice));
+        let mut overview = overview.with_advice(&advice);
         if self.core.own_member_lacks_quorum(now) {
-            overview.iter_mut().for_each(OverviewDocument::mark_without_quorum);
+            overview.mark_without_quorum();
         }
         if self.core.is_starting(now, now.since(self.started)) {
-            overview.iter_mut().for_each(OverviewDocument::mark_starting);
+            overview.mark_starting();
         }
         let (unpruned_since, unsaved_since) = (shared.unpruned_since, shared.unsaved_since);
         AgentView {
             status,
             reasons: self.reasons.clone(),
-            outlook,
+            outlook: outlook.ok(),
             overview,
             unpruned_since,
             unsaved_since,

@@ -41,7 +41,7 @@ const REPEATING: [ReasonCode; 5] = [
 const DIVERGED: &str = "its data has diverged from the recorded cluster";
 
 /// The cluster at a glance. Times are seconds since 1970, by the stores' clock.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverviewDocument {
     /// When it was made.
     pub now: u64,
@@ -235,11 +235,7 @@ pub(crate) fn agent_reports(
     let others = others.filter_map(|it| Some((&*it.name, read.get(&it.seat_id)?, it.fresh)));
     let mut all: Vec<_> = others.chain([(name, own, true)]).collect();
     all.sort_by_key(|(name, ..)| *name); // the same order on every node
-    let rehearsed = all.iter().max_by_key(|(_, report, _)| report.disk.rehearsed);
     let mut reports = AgentReports {
-        failed_rehearsal: rehearsed.and_then(|(name, report, _)| {
-            Some(((*name).into(), report.disk.rehearsal_failure.clone()?))
-        }),
         backup: own.backup.clone(),
         unix_time: own.written,
         ..AgentReports::default()

@@ -65,7 +65,7 @@ fn current_settings(context: &Context<'_>, settings: &Settings) -> Finding {
 }
 
 fn protection(status: StatusDocument) -> Option<Finding> {
-    let overview = status.overview?;
+    let overview = status.overview;
     if overview.is_starting {
         return Some(Finding::new(
             "protected",

@@ -94,7 +94,7 @@ fn steps(saves: bool, has_data: bool, name: String, left_out: Option<String>) ->
 
 fn too_full(status: &StatusDocument, size: u64) -> Vec<ReasonDocument> {
     let needed = space::needed_to_restore(size);
-    let members = status.overview.iter().flat_map(|overview| &overview.members);
+    let members = status.overview.members.iter();
     let full = members.filter(|member| member.state != "unreachable").filter_map(|member| {
         let free = member.disk.as_ref()?.free.filter(|free| *free < needed)?;
         let text = format!(

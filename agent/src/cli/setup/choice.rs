@@ -123,7 +123,7 @@ impl Choice {
         let config = &self.executor.config;
         let socket = config.state_dir.join("agent.sock");
         let status: StatusDocument = client::ask(&socket, &AgentRequest::Status).await?;
-        let actions = status.overview.map(|overview| overview.actions).unwrap_or_default();
+        let actions = status.overview.actions;
         // Without an open choice the request would be an ordinary rollback.
         if !actions.iter().any(|action| action.argv.iter().any(|word| word == "--keep")) {
             let now = read_cluster_record(&self.executor, self.record.uid.clone()).await?;

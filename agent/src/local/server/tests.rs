@@ -47,7 +47,7 @@ fn view_without_seats() -> AgentView {
         status: Ok(status),
         reasons: Vec::new(),
         outlook: None,
-        overview: None,
+        overview: Default::default(),
         unpruned_since: None,
         unsaved_since: None,
     }
@@ -94,7 +94,7 @@ async fn invalid_requests_are_refused_and_the_next_one_is_served() {
                 AgentMessage::Command(command, _, reply) => {
                     assert_eq!(command, Command::Save);
                     let note = Reason::new(ReasonCode::Saving, "a snapshot is being taken");
-                    reply.send(core::CommandReply::Accepted(note)).ok();
+                    reply.send(protocol::turn::CommandReply::Accepted(note)).ok();
                 }
             }
         }

@@ -55,22 +55,10 @@ impl<'a> ClusterView<'a> {
         })
     }
 
-    /// The failed rehearsal of an older agent, which does not repeat it by itself.
-    fn failed_by_hand<'r>(&self, reports: &'r AgentReports) -> Option<&'r (String, String)> {
-        reports.failed_rehearsal.as_ref().filter(|(node, _)| {
-            let seat = self.ctrl.seat_named(node);
-            seat.and_then(|seat| self.checks()?.report_of(self, seat.id)).is_none()
-        })
-    }
-
-    pub(super) fn check_gaps(&self, reports: &AgentReports) -> impl Iterator<Item = Reason> {
-        let by_hand = self.failed_by_hand(reports);
+    pub(super) fn check_gaps(&self) -> impl Iterator<Item = Reason> {
         let overdue = "the test of a restore is overdue; it begins once no member has failed or changed for some minutes";
         let of_snapshots = self.failed_checks().into_iter().find(|it| it.1.fault != Fault::Unready);
         let failed = (of_snapshots.map(|(seat, it)| describe(seat, it)))
-            .or_else(|| {
-                by_hand.map(|(node, why)| format!("the last rehearsal failed on {node}: {why}"))
-            })
             .or_else(|| self.is_test_overdue().then(|| overdue.into()));
         let lacking = self.ctrl.seats.iter().filter(|seat| self.missing_keys(seat.id).is_some());
         let lacking = Vec::from_iter(lacking.map(|seat| &*seat.name)).join(", ");
@@ -125,9 +113,6 @@ impl<'a> ClusterView<'a> {
                 | Fault::Unconfirmed => Some(rehearse(text).once_fixed_on(&seat.name)),
             });
         }
-        actions.extend(self.failed_by_hand(reports).filter(|_| has_quorum).map(|(node, _)| {
-            rehearse("the last rehearsal failed, so a restore may fail too".into()).on(node)
-        }));
         actions
     }
 }

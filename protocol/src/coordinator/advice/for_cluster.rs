@@ -271,7 +271,7 @@ impl ClusterView<'_> {
         Some(OperatorAction::new(why.code, why.text, &argv).losing(UNSAVED, None))
     }
 
-    /// The action for an overdue second salvage of a survivor, which agents of earlier releases never perform.
+    /// The action for an overdue second salvage of a survivor.
     fn for_overdue_salvage(&self) -> Option<OperatorAction> {
         let is_overdue =
             self.in_phase() >= self.timers().restore && self.next().0 == NextStep::Commit;

@@ -281,7 +281,7 @@ impl ClusterView<'_> {
         // a static pod has no unit; its conflict says that the manifest was removed
         let has_unit = vote.conflict.is_none() || reports.units.contains_key(name);
         let stopped = (vote.health == Health::StoppedByOperator && has_unit).then(|| {
-            // agents of earlier releases do not report their unit
+            // the node's report may be missing
             let unit = reports.units.get(name).or_else(|| reports.units.values().next());
             let argv = ["systemctl", "start", unit.map_or("etcd-member.service", String::as_str)];
             action(ReasonCode::StoppedByOperator, format!("an operator stopped {name}"), &argv)

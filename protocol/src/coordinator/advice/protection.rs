@@ -47,7 +47,7 @@ impl ClusterView<'_> {
             }
             ClusterState::Healthy | ClusterState::Degraded => {
                 let mut gaps = self.restore_gaps();
-                gaps.extend(self.snapshot_gaps(reports).chain(self.check_gaps(reports)));
+                gaps.extend(self.snapshot_gaps(reports).chain(self.check_gaps()));
                 gaps.extend(DISABLING.iter().filter_map(|code| self.disabled_by(*code, reports)));
                 gaps.extend(self.unready_node().into_iter().chain(self.unread_log()));
                 gaps.extend(self.doubtful_link().map(|why| Reason::new(ReasonCode::Degraded, why)));

@@ -19,8 +19,6 @@ pub struct AgentReports {
     pub reasons: Vec<(String, Reason)>,
     /// The systemd unit of each member's etcd.
     pub units: BTreeMap<String, String>,
-    /// On which member's node the latest rehearsal failed, and why.
-    pub failed_rehearsal: Option<(String, String)>,
     /// The result of [`Coordinator::backup_state`].
     pub backup: BackupState,
     /// The present time, in seconds since 1970.

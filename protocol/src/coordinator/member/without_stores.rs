@@ -43,7 +43,8 @@ impl Coordinator {
     pub(crate) fn without_view(&self, now: Moment, why: &Reason) -> Option<Step> {
         let silent = matches!(
             why.code,
-            ReasonCode::Blind
+            ReasonCode::AgentTooOld
+                | ReasonCode::Blind
                 | ReasonCode::StoreUnreachable
                 | ReasonCode::RecordUnreadable
                 | ReasonCode::RegistryLost
@@ -121,7 +122,7 @@ impl Coordinator {
             Err(refusal) => return Some(Step::Wait(refusal)),
         };
         let text = alloc::format!(
-            "the lock table is unreachable or unusable, and this machine's own record allows it to run incarnation {}",
+            "the agent can't act on the lock table now, and this machine's own record allows it to run incarnation {}",
             may.inc
         );
         let observation = &self.known.machine.observation.as_ref()?.1;

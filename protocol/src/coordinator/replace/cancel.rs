@@ -86,7 +86,6 @@ impl ClusterView<'_> {
     /// the forced log, and count as diverged.
     pub(super) fn await_following(&self, listed: &[ListedMember]) -> Option<Step> {
         self.own_record().filter(|_| listed.len() == 1 && self.ctrl.members.len() > 1)?;
-        self.ctrl.older_agents(self.records).next().is_none().then_some(())?;
         let Some(op) = &self.ctrl.op else {
             return Step::wait(
                 ReasonCode::Replacing,

@@ -2,8 +2,8 @@
 //!
 //! In: the list, from a linearizable read. Out: the updated voters and seats; a removed member loses its seat.
 //!
-//! During a replacement, or while older agents run, the differences are only noted in `ctrl.drift`. While there are
-//! any, no restore begins by itself, because a member without a readable log can't show a change that was made by hand.
+//! During a replacement the differences are only noted in `ctrl.drift`. While there are any, no
+//! restore begins by itself, because a member without a readable log can't show a change that was made by hand.
 
 use crate::{
     change,
@@ -122,9 +122,7 @@ impl ClusterView<'_> {
 
     /// Whether the record takes all changes of voters from etcd's list.
     fn follows_list(&self) -> bool {
-        self.ctrl.inc > 0
-            && self.ctrl.op.is_none()
-            && self.ctrl.older_agents(self.records).next().is_none()
+        self.ctrl.inc > 0 && self.ctrl.op.is_none()
     }
 
     fn describe_voters(&self, after: &ClusterRecord) -> String {

@@ -24,7 +24,6 @@ impl ClusterView<'_> {
         if self.ctrl.leaving() == Some(seat.id) {
             return Ok(self.unchanged(text));
         }
-        self.check_agents(&[seat.id])?;
         let after = self.removal_of(seat, because).map_err(|why| self.unless_early(why))?;
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
     }

@@ -61,10 +61,10 @@ impl ClusterView<'_> {
             return Some(refused);
         }
         if !has_marker && let Some(step) = self.conflicts_prevent_a_restore() {
-            // An older version of the agent may have begun the attempt without knowing of such settings.
+            // The leader may have begun the attempt before it read a vote with such a setting.
             return Some(step);
         }
-        // An older agent does not compare etcd versions before it begins an attempt.
+        // The leader knows this node's etcd only from a vote, which may predate a downgrade.
         if !has_marker
             && let Some((request, since)) =
                 self.ctrl.request.as_ref().zip(self.core.known.since.request)

@@ -279,23 +279,13 @@ impl ClusterView<'_> {
             }
             None => return None,
         };
-        // A leader of an earlier release treats a report without `check` as a mismatch, so such a report is withdrawn
-        // once it is not needed.
-        let started = Some(started).filter(|it| it.check.is_some() || !self.is_quorum_checked());
         let attempt = self.ctrl.attempt;
         let recorded = self.report_of(self.seat_id).and_then(|it| it.started);
         let compared = |it: StartReport| (it.leader, it.check);
-        if recorded.map(compared) == started.map(compared) {
+        if recorded.map(compared) == Some(compared(started)) {
             return None;
         }
-        self.report(RestoreReport { plan, content, attempt, started, failed: false })
-    }
-
-    /// Whether the members are being compared, and a quorum of the others has reported its content.
-    fn is_quorum_checked(&self) -> bool {
-        let others = self.reports().into_iter().filter(|(seat_id, _)| *seat_id != self.seat_id);
-        let checks = others.filter_map(|(_, report)| report.started?.check);
-        self.ctrl.phase == Phase::Verifying && checks.count() >= quorum(self.ctrl.members.len())
+        self.report(RestoreReport { plan, content, attempt, started: Some(started), failed: false })
     }
 
     /// The digest of the key space that this process has restored for the plan.

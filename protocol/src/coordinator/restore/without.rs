@@ -102,7 +102,6 @@ impl ClusterView<'_> {
             );
             return Err(Reason::new(ReasonCode::Foreign, text));
         }
-        self.check_agents(gone)?;
         self.check_named_source(request)?;
         let is_silent = |id: SeatId| {
             let is_gone = gone.contains(&id) || self.records.is_attested(id, self.ctrl.inc);

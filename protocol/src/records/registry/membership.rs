@@ -42,17 +42,6 @@ impl RestoreRequest {
 }
 
 impl ClusterRecord {
-    /// The seats whose agents do not follow etcd's member list, and may still run.
-    pub(crate) fn older_agents<'a>(
-        &'a self,
-        records: &'a Records,
-    ) -> impl Iterator<Item = &'a Seat> {
-        self.seats.iter().filter(|seat| {
-            let record = records.seat(seat.id);
-            record.owner.as_ref().is_some_and(|it| it.client_url.is_none()) && !record.is_vacant()
-        })
-    }
-
     /// Whether a member that an agent has recorded in this incarnation is no longer part of it.
     pub(crate) fn has_removed(&self, id: MemberId) -> bool {
         self.drift.is_none()

@@ -5,21 +5,18 @@
 
 use clap::Parser;
 use sim_bench::{BenchPaths, Fallible, growth};
-use std::{path::PathBuf, process::ExitCode};
+use std::process::ExitCode;
 
 /// Counts the calls of agents with 3, 5 and 7 members, alone and among 10,000 clusters.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// The first release's program, which is compared if it exists; .ci/tools-released builds it.
-    #[arg(long, default_value = "target/tools/released/requorum")]
-    released: PathBuf,
     #[command(flatten)]
     paths: BenchPaths,
 }
 
 async fn run(arguments: Arguments) -> Fallible<String> {
     let options = arguments.paths.drill_options()?;
-    growth::run(&options, &std::path::absolute(arguments.released)?, &arguments.paths.page).await
+    growth::run(&options, &arguments.paths.page).await
 }
 
 #[tokio::main]

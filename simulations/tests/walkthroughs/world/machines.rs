@@ -51,6 +51,8 @@ pub(super) struct Faults {
     pub(super) is_read_only: bool,
     /// Its next agent has `REQUORUM_LOCK_NOT_ATOMIC=allow`, and finds the lock table in the bucket.
     pub(super) allows_not_atomic: bool,
+    /// Its agent votes as one that is older than 0.5.0, and does not mind such votes.
+    pub(super) has_older_agent: bool,
     /// Its etcd still reads a large database and does not answer.
     opening: bool,
     /// The names in its peer certificate, if it has one.
@@ -98,6 +100,11 @@ impl World {
             }),
             ..here.identity(process)
         }
+    }
+
+    pub(super) fn set_older_agent(&mut self, name: &str, is_older: bool) {
+        let machine = self.machine(name);
+        self.faults[machine].has_older_agent = is_older;
     }
 
     /// The settings of a machine's agent.

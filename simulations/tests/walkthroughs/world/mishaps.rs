@@ -7,7 +7,7 @@ use protocol::{
     change,
     cluster::{Digest, member_id},
     manifest::Manifest,
-    registry::{Owner, WriteOutcome},
+    registry::{ClusterRecord, WriteOutcome},
     restart::{self, RestartMeans, StartOutcome},
     start::Starter,
     turn::Command,
@@ -73,14 +73,12 @@ impl World {
         self.note(name, "!! truncate-vote");
     }
 
-    /// Makes a seat's record that of an agent that does not follow etcd's member list.
-    pub(super) fn record_older_agent(&mut self, name: &str) {
-        let records = self.records();
-        let seat = records.ctrl.as_ref().and_then(|ctrl| ctrl.seat_named(name)).expect("a seat");
-        let record = records.seat(seat.id);
-        let owner = Owner { client_url: None, ..record.owner.clone().expect("it is claimed") };
-        let claim = change::claim(seat.id, record, owner, None);
-        assert_eq!(self.write_table(&self.uid(), &claim), WriteOutcome::Applied);
+    /// Leaves a difference between etcd's members and the recorded ones on record, as an interrupted replacement does.
+    pub(super) fn note_drift(&mut self) {
+        let ctrl = self.records().ctrl.clone().expect("a cluster");
+        let after = ClusterRecord { drift: Some("the members differ".into()), ..ctrl.clone() };
+        let write = change::operator_command(&ctrl, after);
+        assert_eq!(self.write_table(&self.uid(), &write), WriteOutcome::Applied);
     }
 
     fn member_mut(&mut self, name: &str) -> &mut MemberState {

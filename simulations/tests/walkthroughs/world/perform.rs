@@ -94,12 +94,12 @@ impl World {
             Effect::ReadVotes | Effect::ExchangeVotes(..) if has_other_prefix => {
                 Outcome::votes(Vec::new())
             }
-            Effect::ReadVotes => self.exchange(&uid, None),
+            Effect::ReadVotes => self.exchange(machine, &uid, None),
             Effect::ExchangeVotes(vote, report) => {
                 if let Some(report) = report {
                     self.check_reports.insert(vote.seat_id, *report);
                 }
-                self.exchange(&uid, Some(&vote))
+                self.exchange(machine, &uid, Some(*vote))
             }
             Effect::Observe { check_at } => {
                 let seen = self.observe(machine, check_at);
@@ -229,9 +229,11 @@ impl World {
     }
 
     /// Writes a vote and reads the votes of all seats.
-    fn exchange(&mut self, uid: &str, vote: Option<&Vote>) -> Outcome {
-        if let Some(vote) = vote {
-            let vote = &wire::parse_vote(&wire::encode_vote(&vote.clone().into()))
+    fn exchange(&mut self, machine: usize, uid: &str, vote: Option<Vote>) -> Outcome {
+        let is_older = self.faults[machine].has_older_agent;
+        if let Some(mut vote) = vote {
+            vote.stores.take_if(|_| is_older);
+            let vote = &wire::parse_vote(&wire::encode_vote(&vote.into()))
                 .expect("it can be read again")
                 .vote;
             let version = self.bucket.vote_version(vote.seat_id);
@@ -243,7 +245,10 @@ impl World {
             !self.overwritten_votes.contains(&vote.seat_id)
                 && !self.truncated_votes.contains(&vote.seat_id)
         };
-        let read = self.bucket.votes().filter(is_vote).cloned().collect();
+        let mut read = Vec::from_iter(self.bucket.votes().filter(is_vote).cloned());
+        for vote in read.iter_mut().filter(|_| is_older) {
+            Arc::make_mut(vote).stores.get_or_insert_default();
+        }
         let unreadable = |seat_id: &SeatId| {
             let error = wire::parse_vote(&vec![0; OTHER_FILE]).expect_err("it is no vote");
             (*seat_id, format!("{}: {error}", wire::Keys::new("p", uid).vote(*seat_id)))

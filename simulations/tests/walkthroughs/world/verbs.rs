@@ -138,7 +138,10 @@ impl World {
             ("old-manifests", []) => self.old_manifests = true,
             ("address", [name, host]) => self.change_address(name, host, true),
             ("address", [name, host, "settings=old"]) => self.change_address(name, host, false),
-            ("older-agent", [name]) => self.record_older_agent(name),
+            (verb @ ("older-agent" | "upgrade-agent"), [name]) => {
+                self.set_older_agent(name, verb == "older-agent")
+            }
+            ("note-drift", []) => self.note_drift(),
             ("seats", []) => self.show_seats(),
             ("mend", ["manifest"]) => self.put_manifest_back(),
             ("mend", ["snapshots"]) => self.repair_snapshots(),

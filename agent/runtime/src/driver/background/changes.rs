@@ -35,8 +35,7 @@ pub(super) async fn watch(task: BackgroundTask) {
     let timers = task.settings.timers;
     let mut watcher = ChangeWatcher::new(task.executor.config.name.clone(), timers);
     while let Some(view) = task.view_after(timers.poll.half()).await {
-        let (Ok(status), Some(outlook), Some(overview)) =
-            (view.status, view.outlook, view.overview)
+        let (Ok(status), Some(outlook), overview) = (view.status, view.outlook, view.overview)
         else {
             continue;
         };
@@ -226,11 +225,9 @@ impl ChangeWatcher {
         let saved = overview.snapshot.as_ref().map_or(0, |snapshot| snapshot.revision);
         let highest =
             status.members.iter().filter(|it| it.fresh).map(|it| it.revision).max().unwrap_or(0);
-        // agents of the first release do not report their snapshots
-        let is_known = overview.members.iter().all(|it| it.disk.is_some() || it.state != "healthy");
         // At the slow pace the saver's report is minutes old, so only the saver can tell.
         let is_saver = status.newest.as_ref().is_some_and(|own| own.revision == saved);
-        let is_known = is_known && (is_saver || !status.pace.is_slow());
+        let is_known = is_saver || !status.pace.is_slow();
         let waits = self.unsaved.filter(|(revision, _)| saved < *revision);
         let unsaved = waits.or_else(|| (saved < highest).then_some((highest, overview.now)));
         self.unsaved = unsaved.filter(|_| serves(state) && is_known && status.save_period.0 > 0);

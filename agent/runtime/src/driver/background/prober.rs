@@ -137,7 +137,7 @@ impl Prober {
             if found.has_unreported_quorum {
                 status.verdict = QuorumState::QuorumAlive;
             }
-            view.overview = view.overview.take().map(|overview| overview.with_probes(&found));
+            view.overview = view.overview.with_probes(&found);
         }
         view
     }

@@ -14,7 +14,7 @@ const READ_AFTER: u64 = 20;
 pub(super) async fn run(task: BackgroundTask) {
     let (timers, executor) = (task.settings.timers, &task.executor);
     let (mut pause, mut read_at, mut has_warned) = (timers.poll.half(), None, false);
-    // Older agents would send a resolving event as a new alarm, so none is recorded unless the template needs it.
+    // Only a template with a topic can tell which alarm an event resolves, so no other needs such events.
     let resolves = task.settings.webhook.as_ref().is_some_and(|it| it.template.uses_topic());
     let mut last_read = HistoryDocument::new(0);
     while let Some(view) = task.view_after(pause).await {
@@ -34,7 +34,7 @@ pub(super) async fn run(task: BackgroundTask) {
             is_parked: status.parked.is_some()
                 || executor.reports.lock().divergence.open_choice.is_some(),
             is_healthy: view.outlook.is_some_and(|it| it.state == ClusterState::Healthy),
-            snapshot: view.overview.and_then(|overview| overview.snapshot),
+            snapshot: view.overview.snapshot,
         });
         let is_resolved =
             seen.as_ref().is_some_and(|seen| !seen.resolutions(&last_read).is_empty());
