@@ -12,6 +12,8 @@ pub mod render;
 mod program;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod readers;
+#[cfg(test)]
+mod surface;
 
 pub use config::instance_or_default;
 pub use program::main;

@@ -151,8 +151,7 @@ impl BundleSaver {
     /// Never returns.
     pub(crate) async fn run(mut self, executor: Executor) {
         let (mut known, mut reported, mut saved) = (None, None, Instant::now());
-        let mut shown = BundleDocument::default();
-        shown.on = true;
+        let mut shown = BundleDocument { on: true, ..BundleDocument::default() };
         executor.show_bundle(shown.clone());
         loop {
             let failure = self.save(&executor, &mut known).await.err();

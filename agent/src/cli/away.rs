@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(90);
 const READ_AGAIN: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
-pub(super) struct AwayFlags {
+pub(crate) struct AwayFlags {
     /// Let the node rejoin without a reboot
     #[arg(long)]
     cancel: bool,

@@ -95,7 +95,7 @@ pub struct CommandLine {
 }
 
 /// The definition of the whole command line, with its help.
-pub fn command() -> clap::Command {
+pub(crate) fn command() -> clap::Command {
     help::arrange(CommandLine::command())
 }
 
@@ -151,7 +151,7 @@ pub(crate) enum Verb {
     },
     /// List, inspect, verify, get, adopt, prune and rehearse snapshots
     Snapshot {
-        /// How the agent runs `rehearse`.
+        // How the agent runs `rehearse`. A doc comment would appear in the completions.
         #[arg(long, hide = true, value_parser = ["verify", "rehearse"])]
         for_agent: Option<String>,
         #[command(subcommand)]

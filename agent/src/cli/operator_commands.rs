@@ -9,7 +9,11 @@ use super::{
 use crate::{
     bundle::kubeadm::Begun,
     cli::cluster_client::{ClusterClient, WatchTime},
-    local::{AgentRequest, ReplyDocument, documents::StatusDocument},
+    local::{
+        AgentRequest, ReplyDocument,
+        documents::StatusDocument,
+        server::{BAD_REQUEST, BUSY, ENDING},
+    },
     render::{self, OutputFormat},
 };
 use agent_runtime::exit::{Code, Problem};
@@ -229,9 +233,7 @@ pub(super) fn refusal(reply: ReplyDocument) -> Problem {
     let code = match reply.code.as_str() {
         "LEASE_HELD" => Code::Held,
         "OBSERVING" => Code::NoAgent,
-        "BUSY" | "ENDING" | "BAD_REQUEST" | "RETRYING" | "PACE" | "UNABLE" | "BLIND" => {
-            Code::Failed
-        }
+        BUSY | ENDING | BAD_REQUEST | "RETRYING" | "PACE" | "UNABLE" | "BLIND" => Code::Failed,
         reason => exit_code_of(reason).unwrap_or(Code::Refused),
     };
     Problem::new(code, reply.sentence).because(reply.code).next("requorum explain")
@@ -242,16 +244,17 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    fn lost_quorum() -> StatusDocument {
+        serde_json::from_str(include_str!("../../tests/golden/status_lost.json")).expect("a status")
+    }
+
     /// A conflicting setting concerns one node and must not hide that the quorum is lost.
     #[test]
     fn a_lost_quorum_has_its_code_beside_a_settings_conflict() {
         let code = |verdict: &str| {
-            let status = json!({
-                "schema": "requorum.status/1", "inc": 1, "phase": "idle", "attempt": 0, "verdict": verdict,
-                "opened": true, "members": [], "missing": [], "waiting": "",
-                "reasons": [{ "code": "SETTINGS_CONFLICT", "text": "take it out" }],
-            });
-            let status: StatusDocument = serde_json::from_value(status).expect("a status");
+            let conflict = json!([{ "code": "SETTINGS_CONFLICT", "text": "take it out" }]);
+            let reasons = serde_json::from_value(conflict).expect("reasons");
+            let status = StatusDocument { verdict: verdict.into(), reasons, ..lost_quorum() };
             check_health(&status).expect_err("not all is well").code
         };
         assert_eq!(code("quorum-lost"), Code::QuorumLost);
@@ -261,8 +264,7 @@ mod tests {
     #[test]
     fn a_degraded_cluster_fails_although_all_agents_vote_healthy() {
         let code = |state: ClusterState| {
-            let golden = include_str!("../../tests/golden/status_lost.json");
-            let mut status: StatusDocument = serde_json::from_str(golden).expect("a status");
+            let mut status = lost_quorum();
             status.verdict = "quorum-alive".into();
             status.members.clear();
             status.overview.state = state.name().into();

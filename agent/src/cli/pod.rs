@@ -19,7 +19,7 @@ const POLL: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Subcommand)]
-pub(super) enum PodVerb {
+pub(crate) enum PodVerb {
     /// For the init container: give the volume an id, and install the gate and the agent's settings
     Prepare {
         /// Name of the pod's PersistentVolumeClaim

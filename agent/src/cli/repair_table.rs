@@ -20,7 +20,7 @@ const TRIES: usize = 5;
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
-pub(super) struct RepairFlags {
+pub(crate) struct RepairFlags {
     /// Only show what would happen, or what would prevent it
     #[arg(long)]
     dry_run: bool,

@@ -27,7 +27,7 @@ const WATCH: &str = "requorum status -w 2";
 
 /// Whether and how long to wait.
 #[derive(Debug, clap::Args)]
-pub(super) struct WaitFlags {
+pub(crate) struct WaitFlags {
     /// Show the progress, and return only when the agents have finished
     #[arg(long)]
     wait: bool,

@@ -8,7 +8,7 @@ use protocol::registry::ClusterRecord;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Subcommand)]
-pub(super) enum WitnessVerb {
+pub(crate) enum WitnessVerb {
     /// Let either half of the nodes go on alone; the stores must be outside both sites
     On {
         /// The nodes of one site. It wins if the sites lose only the link between them

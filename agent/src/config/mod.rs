@@ -19,7 +19,7 @@ mod sources;
 mod names;
 mod seats;
 mod settings;
-mod table;
+pub(crate) mod table;
 mod variables;
 mod tools;
 mod spelling;

@@ -49,7 +49,7 @@ pub(super) const TIMERS: Choice<Timers> =
 
 /// All settings. `setup` writes those with flags in this order.
 #[rustfmt::skip]
-pub(super) static SETTINGS: &[Setting] = &[
+pub(crate) static SETTINGS: &[Setting] = &[
     // members
     text("ETCD_NAME").flag(|f| &f.etcd_name),
     list("ETCD_INITIAL_CLUSTER").flag(|f| &f.initial_cluster),
@@ -132,15 +132,15 @@ pub(super) static SETTINGS: &[Setting] = &[
 ];
 
 /// A row of [`SETTINGS`].
-pub(super) struct Setting {
-    pub(super) name: &'static str,
+pub(crate) struct Setting {
+    pub(crate) name: &'static str,
     pub(super) syntax: Syntax,
     /// Whether the gate of etcd's unit needs it.
     pub(super) gate: bool,
     pub(super) secret: Option<Secret>,
     pub(super) flag: Option<fn(&Flags) -> &Option<String>>,
     /// Its section and key in `cluster.yaml`.
-    pub(super) yaml: Option<(&'static str, &'static str)>,
+    pub(crate) yaml: Option<(&'static str, &'static str)>,
     /// The effective value for `config show`. Without this, the setting is shown only if it is set.
     pub(super) shown: Option<fn(&Settings) -> String>,
 }

@@ -108,11 +108,10 @@ mod tests {
     fn a_last_voter_that_was_never_seen_to_leave_is_not_replaced() {
         for (names, is_replaced) in [(&["a"][..], false), (&["a", "b"], true)] {
             let voter = |name| json!({"name": name, "slot": 0, "member": true, "fresh": true, "revision": 1});
-            let status = json!({
-                "schema": "requorum.status/1", "uid": "u", "inc": 1, "phase": "idle", "attempt": 0,
-                "verdict": "quorum-alive", "opened": true, "missing": [], "waiting": "", "reasons": [],
-                "members": Vec::from_iter(names.iter().map(voter)),
-            });
+            let golden = include_str!("../../tests/golden/status_lost.json");
+            let mut status: serde_json::Value = serde_json::from_str(golden).expect("JSON");
+            status["verdict"] = "quorum-alive".into();
+            status["members"] = names.iter().map(voter).collect();
             let mut goal = Goal::Replaced("a".into());
             goal.reached(&serde_json::from_value(status).expect("a status"), true);
             assert_eq!(matches!(goal, Goal::Voter(_)), is_replaced, "{names:?}");

@@ -44,6 +44,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(14);
 pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(1830);
 /// The most clients that are served at the same time. Others wait in the kernel's queue.
 const CLIENTS_MAX: usize = 16;
+/// The code of a reply to a request that can't be read.
+pub(crate) const BAD_REQUEST: &str = "BAD_REQUEST";
+/// The code of a reply if the agent's loop does not answer in time.
+pub(crate) const BUSY: &str = "BUSY";
+/// The code of a reply while the agent shuts down.
+pub(crate) const ENDING: &str = "ENDING";
 /// The refusal of a command that names no member.
 const NO_SUCH_MEMBER: &str = "no member has that name; `requorum status` lists the names";
 
@@ -132,7 +138,7 @@ async fn answer(stream: UnixStream, source: &StatusSource) -> io::Result<()> {
             read?;
             reply(&line, source).await
         }
-        Err(_) => refused("BAD_REQUEST", "the request was not received in full within 5 s"),
+        Err(_) => refused(BAD_REQUEST, "the request was not received in full within 5 s"),
     };
     let mut bytes = reply.to_string().into_bytes();
     bytes.push(b'\n');
@@ -159,19 +165,19 @@ async fn discard_line(from: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
 async fn reply(line: &[u8], source: &StatusSource) -> serde_json::Value {
     if !line.ends_with(b"\n") {
         return refused(
-            "BAD_REQUEST",
+            BAD_REQUEST,
             format!("the request is truncated or longer than {} KiB", REQUEST_MAX >> 10),
         );
     }
     let request = match serde_json::from_slice::<SignedRequest>(line) {
         Ok(request) => request,
-        Err(error) => return refused("BAD_REQUEST", format!("invalid request: {error}")),
+        Err(error) => return refused(BAD_REQUEST, format!("invalid request: {error}")),
     };
     let bound = if request.request == AgentRequest::Save { SAVE_TIMEOUT } else { ANSWER_TIMEOUT };
     timeout(bound, ask(request, source)).await.unwrap_or_else(|_| {
         let seconds = bound.as_secs();
         refused(
-            "BUSY",
+            BUSY,
             format!("no answer within {seconds} s, but the agent may still carry out the request"),
         )
     })
@@ -187,7 +193,7 @@ pub(crate) async fn ask(
     source: &StatusSource,
 ) -> serde_json::Value {
     let messages = &source.messages;
-    let ending = || refused("ENDING", "the agent is shutting down");
+    let ending = || refused(ENDING, "the agent is shutting down");
     if request == AgentRequest::Status {
         let Some(mut status) = source.status().await else { return ending() };
         if let Some(executor) = source.executor.as_ref().filter(|_| reads_bucket) {
@@ -201,7 +207,7 @@ pub(crate) async fn ask(
         return preview(request, min_etcd, messages).await.unwrap_or_else(ending);
     }
     if let Err(why) = request.check_texts() {
-        return refused("BAD_REQUEST", why);
+        return refused(BAD_REQUEST, why);
     }
     let (mut seats, mut now) = (Vec::new(), 0);
     if matches!(

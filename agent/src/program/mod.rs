@@ -97,15 +97,7 @@ fn restart_with(more: &config::Environment) -> std::io::Error {
 async fn run(cli: CommandLine) -> Result<(), Problem> {
     let gate = matches!(cli.verb, Verb::Reconfigure { .. });
     let is_agent = matches!(cli.verb, Verb::Agent { .. });
-    // the SDK's warnings contain whole responses; the agent logs the same failures in one sentence
-    let level = if is_agent {
-        "info,aws_config=error"
-    } else if gate && cli.output == OutputFormat::Table {
-        "warn,aws_config=error,agent_runtime::driver=error" // the gate names the same causes
-    } else {
-        "error" // the answer is the output, and with `-o json` stderr has one document
-    };
-    start_logging(cli.log, level);
+    start_logging(&cli);
     if let Verb::Setup(flags) = &cli.verb {
         // it reads the settings as they will be, not as they are
         return cli::setup::run(flags, &cli.flags, cli.output, &RealPortFactory::default()).await;
@@ -185,14 +177,22 @@ fn workstation_dir() -> Result<TempDir, Problem> {
     )
 }
 
-/// Writes the log to stderr, from this level if `REQUORUM_LOG` sets no other.
-fn start_logging(log: LogFormat, level: &str) {
+/// Writes the log to stderr, from the verb's level if `REQUORUM_LOG` sets no other.
+fn start_logging(cli: &CommandLine) {
+    // the SDK's warnings contain whole responses; the agent logs the same failures in one sentence
+    let level = if matches!(cli.verb, Verb::Agent { .. }) {
+        "info,aws_config=error"
+    } else if matches!(cli.verb, Verb::Reconfigure { .. }) && cli.output == OutputFormat::Table {
+        "warn,aws_config=error,agent_runtime::driver=error" // the gate names the same causes
+    } else {
+        "error" // the answer is the output, and with `-o json` stderr has one document
+    };
     let given = std::env::var(config::LOG).ok();
     let filter = given
         .and_then(|given| EnvFilter::try_new(given).ok())
         .unwrap_or_else(|| EnvFilter::new(level));
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    match log {
+    match cli.log {
         LogFormat::Text => lines.with_ansi(false).init(),
         LogFormat::Json => lines.json().init(),
     }

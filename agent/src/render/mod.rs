@@ -42,6 +42,7 @@ use agent_runtime::{
 pub(crate) use cost::cost_text;
 pub(crate) use doctor::doctor_text;
 pub use metrics::metrics_text;
+use serde_json::{Value, json};
 pub(crate) use snapshots::{listing_text, parts_text, pruned_text, rehearsal_text};
 pub use status::{explain_text, status_text};
 use std::{
@@ -62,7 +63,7 @@ pub(crate) enum OutputFormat {
 }
 
 /// The exit code if nobody reads the output to its end, as in `requorum status | head -1`: 128 plus SIGPIPE.
-const UNREAD: i32 = 128 + 13;
+pub(crate) const UNREAD: i32 = 128 + 13;
 
 /// Writes a text to stdout as it is. If that fails, the program ends.
 pub(crate) fn raw(text: &str) {
@@ -117,13 +118,15 @@ fn show<D: serde::Serialize>(document: &D, text: impl FnOnce(&D) -> String, outp
 
 /// Prints an answer of one sentence.
 pub(crate) fn message(sentence: &str, output: OutputFormat) {
-    match output {
-        OutputFormat::Table => print(sentence),
-        OutputFormat::Json => {
-            let document = serde_json::json!({ "schema": "requorum.done/1", "sentence": sentence });
-            print(json_text(&document));
-        }
+    show(&done_document(sentence, None), |_| sentence.into(), output);
+}
+
+pub(crate) fn done_document(sentence: &str, warnings: Option<&[String]>) -> Value {
+    let mut document = json!({ "schema": "requorum.done/1", "sentence": sentence });
+    if let Some(warnings) = warnings {
+        document["warnings"] = json!(warnings);
     }
+    document
 }
 
 /// Prints warnings to stderr, before a verb writes anything.
@@ -135,9 +138,7 @@ pub(crate) fn warnings(warnings: &[String], output: OutputFormat) {
 pub(crate) fn message_after_warnings(sentence: &str, warnings: &[String], output: OutputFormat) {
     let mut whole = sentence.to_owned();
     whole.extend(warnings.iter().map(|warning| format!("; warning: {warning}")));
-    let document =
-        serde_json::json!({ "schema": "requorum.done/1", "sentence": whole, "warnings": warnings });
-    show(&document, |_| sentence.into(), output);
+    show(&done_document(&whole, Some(warnings)), |_| sentence.into(), output);
 }
 
 /// Prints the agent's reply to a command.
@@ -197,13 +198,11 @@ pub(crate) fn setup(document: &SetupDocument, output: OutputFormat) {
 
 /// Prints the settings, with their sources if `origin` is set.
 pub(crate) fn settings(rows: &[SettingDocument], origin: bool, output: OutputFormat) {
-    match output {
-        OutputFormat::Table => print(settings_text(rows, origin)),
-        OutputFormat::Json => {
-            let document = serde_json::json!({ "schema": "requorum.config/1", "settings": rows });
-            print(json_text(&document));
-        }
-    }
+    show(&settings_document(rows), |_| settings_text(rows, origin), output);
+}
+
+pub(crate) fn settings_document(rows: &[SettingDocument]) -> Value {
+    json!({ "schema": "requorum.config/1", "settings": rows })
 }
 
 /// Prints the status.
@@ -245,7 +244,7 @@ pub(crate) fn metrics(status: &StatusDocument, output: OutputFormat) {
 
 /// Prints one line of JSON for the agent that started this command.
 pub(crate) fn for_agent(answer: &impl serde::Serialize) {
-    print(serde_json::json!(answer).to_string());
+    print(json!(answer).to_string());
 }
 
 /// Prints why the agent acts or waits.

@@ -2,5 +2,4 @@
 
 mod cli_golden;
 mod limits;
-mod released;
 mod settings_as_written;

@@ -43,11 +43,8 @@ pub(crate) struct PastFlags {
 
 impl PastFlags {
     pub(in crate::cli) fn point(&self, context: &Context<'_>) -> PastPoint {
-        let mut point = PastPoint::default();
-        point.revision = self.revision;
-        point.at = self.at.map(|time| time.unix(context));
-        point.from.clone_from(&self.from);
-        point
+        let at = self.at.map(|time| time.unix(context));
+        PastPoint { revision: self.revision, at, from: self.from.clone() }
     }
 }
 

@@ -7,7 +7,7 @@ use clap::Args;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct ExtractFlags {
+pub(crate) struct ExtractFlags {
     /// The directory below which each file gets its old path
     dir: PathBuf,
     #[command(flatten)]

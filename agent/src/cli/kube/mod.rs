@@ -10,7 +10,7 @@ use agent_runtime::exit::Problem;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
-pub(super) enum KubeVerb {
+pub(crate) enum KubeVerb {
     /// List deleted objects, each with what its deletion took along
     Deleted(objects::DeletedFlags),
     /// Bring deleted objects back, with what their deletion took along

@@ -55,7 +55,7 @@ struct CommonFlags {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct DeletedFlags {
+pub(crate) struct DeletedFlags {
     #[command(flatten)]
     common: CommonFlags,
     /// Also list objects that controllers manage, such as the pods of a Deployment
@@ -67,7 +67,7 @@ pub(in crate::cli) struct DeletedFlags {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct UndeleteFlags {
+pub(crate) struct UndeleteFlags {
     #[command(flatten)]
     common: CommonFlags,
     /// The objects, as kubectl names them
@@ -135,21 +135,20 @@ impl CommonFlags {
         context: &Context<'_>,
         flags: &UndeleteFlags,
     ) -> Result<UndeleteRequest, Problem> {
-        let mut request = UndeleteRequest::default();
-        request.names = ObjectName::parse_all(&flags.objects).ok_or_else(|| {
+        let names = ObjectName::parse_all(&flags.objects).ok_or_else(|| {
             Problem::new(Code::Usage, "invalid name of an object")
                 .next("write TYPE/NAME, such as deploy/web")
         })?;
-        let namespace = if request.names.is_empty() { "" } else { "default" };
-        request.namespace = self.namespace.as_deref().unwrap_or(namespace).into();
+        let namespace = if names.is_empty() { "" } else { "default" };
+        let namespace = self.namespace.as_deref().unwrap_or(namespace).into();
         let since = match self.since {
             Some(time) => vec![time],
-            None if request.names.is_empty() && flags.since_revision.is_none() => vec![RECENT],
+            None if names.is_empty() && flags.since_revision.is_none() => vec![RECENT],
             None => vec![RECENT, DAY],
         };
-        request.since = since.into_iter().map(|it| it.unix(context)).collect();
-        (request.revision, request.since_revision) = (flags.revision, flags.since_revision);
-        Ok(request)
+        let since = since.into_iter().map(|it| it.unix(context)).collect();
+        let UndeleteFlags { revision, since_revision, .. } = *flags;
+        Ok(UndeleteRequest { names, namespace, since, revision, since_revision })
     }
 }
 

@@ -22,7 +22,7 @@ use clap::Args;
 const TWO_CLUSTERS: &str = "silent agents do not prove that their machines are gone: if one returns, there are two clusters";
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct RebuildFlags {
+pub(crate) struct RebuildFlags {
     /// The old cluster, as s3://BUCKET/PREFIX or az://CONTAINER/PREFIX; --snapshots names the new one
     #[arg(long, value_name = "URI", value_parser = place)]
     from: StoreUrl,

@@ -14,10 +14,12 @@ use agent_runtime::{
 };
 
 pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(), Problem> {
-    let mut request = NewClusterRequest::default();
-    request.from = flags.from.clone().unwrap_or_default();
-    request.snapshot.clone_from(&flags.snapshot);
-    request.because.clone_from(&flags.because);
+    let request = NewClusterRequest {
+        from: flags.from.clone().unwrap_or_default(),
+        snapshot: flags.snapshot.clone(),
+        because: flags.because.clone(),
+        ..NewClusterRequest::default()
+    };
     begin(context, request, flags.dry_run, "; start the agent on").await
 }
 
