@@ -5,6 +5,7 @@
 
 mod config;
 mod installer;
+mod interrupted;
 pub mod local;
 mod bundle;
 pub mod cli;
@@ -17,11 +18,3 @@ mod surface;
 
 pub use config::instance_or_default;
 pub use program::main;
-
-pub use agent_ports as ports;
-pub use agent_runtime::{driver, exit, report};
-/// The implementations of the ports.
-pub mod adapters {
-    pub use agent_aws::{aws, clock, dynamodb, kubernetes, s3, webhook};
-    pub use agent_host::{disk, etcd, pod, process, systemd, wal};
-}

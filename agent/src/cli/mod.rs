@@ -24,7 +24,6 @@ mod witness;
 pub(crate) mod lock;
 mod gate;
 mod doctor;
-pub(crate) mod interrupted;
 pub(crate) mod pod;
 mod progress;
 pub(crate) mod history;
@@ -64,11 +63,6 @@ use clap::{
     builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser},
 };
 pub(crate) use gate::decide_for_pod;
-
-/// Where the tests of the pages find the parser.
-pub mod etcdadm {
-    pub use super::CommandLine;
-}
 use protocol::{divergence::OtherDataDir, lock::LockKind};
 use std::{path::PathBuf, sync::Arc};
 

@@ -4,11 +4,11 @@
 use super::{
     Context,
     direct::{alarm_problem, connection},
-    interrupted::unless_interrupted,
 };
 use crate::{
     bundle::kubeadm::Begun,
     cli::cluster_client::{ClusterClient, WatchTime},
+    interrupted::unless_interrupted,
     local::{
         AgentRequest, ReplyDocument,
         documents::StatusDocument,

@@ -3,9 +3,9 @@
 use super::{
     Context, Verb,
     cluster_client::{ClusterClient, WatchTime},
-    interrupted::unless_interrupted,
 };
 use crate::{
+    interrupted::unless_interrupted,
     local::{AgentRequest, awaited::Goal, documents::StatusDocument},
     render,
 };

@@ -5,12 +5,12 @@ use super::{
     Context,
     agent::{node_config, node_config_with_keys},
     direct::connection::{self, expect_status},
-    interrupted::unless_interrupted,
     progress::with_progress,
 };
 use crate::{
     cli::operator_commands,
     config::{Settings, is_workstation},
+    interrupted::unless_interrupted,
     local::{
         AgentRequest, ReplyDocument, SavedDocument,
         client::{ask_if_there, is_served},

@@ -4,7 +4,8 @@
 //! `docs/internals/benchmarks.md`. All clusters run side by side.
 
 use super::{Fallible, growth::COLUMNS, load::fill, page};
-use agent::report::cost::{PRICES, Requests, usd_per_month};
+use agent_ports::requests::Requests;
+use agent_runtime::report::cost::{PRICES, usd_per_month};
 use futures::future::try_join_all;
 use protocol::lock::LockKind;
 use sim_drill::{

@@ -4,7 +4,7 @@
 //! part of `docs/internals/benchmarks.md`. Each cluster is counted twice: alone in new stores, and after they were filled.
 
 use super::{Fallible, page};
-use agent::adapters::aws::{AwsOverrides, clients};
+use agent_aws::aws::{AwsOverrides, clients};
 use aws_sdk_dynamodb::types::{AttributeValue, PutRequest, WriteRequest};
 use futures::future::try_join_all;
 use protocol::{

@@ -9,19 +9,19 @@ use super::{
     cluster::{BUCKET, CREDENTIALS, Places},
     timed_etcd::TimedEtcd,
 };
-use agent::{
-    adapters::{
-        aws::{AwsClients, AwsOverrides, clients},
-        clock::BootClock,
-        disk::Disk,
-        dynamodb::DynamoTable,
-        etcd::tools::etcdutl::Etcdutl,
-        process::{exec::Exec, exec_config::ExecConfig},
-        s3::S3Store,
-    },
-    driver::{NodeConfig, Ports, effect_runner::EffectRunner, lock::Locks},
-    ports::object_store::ObjectStore,
+use agent_aws::{
+    aws::{AwsClients, AwsOverrides, clients},
+    clock::BootClock,
+    dynamodb::DynamoTable,
+    s3::S3Store,
 };
+use agent_host::{
+    disk::Disk,
+    etcd::etcdutl::Etcdutl,
+    process::{exec::Exec, exec_config::ExecConfig},
+};
+use agent_ports::object_store::ObjectStore;
+use agent_runtime::driver::{NodeConfig, Ports, effect_runner::EffectRunner, lock::Locks};
 use protocol::{
     cluster::{Digest, Instance, Seat, SeatId},
     lock::LockKind,
@@ -121,7 +121,7 @@ impl SnapshotRunner {
             socket: state_dir.join("etcd.sock"),
             state_dir,
             incremental: true,
-            snapshot_keys: agent::driver::snapshot::keys::SnapshotKeys::default(),
+            snapshot_keys: agent_runtime::driver::snapshot::keys::SnapshotKeys::default(),
             hold: None,
         };
         let runner = EffectRunner::new(ports, site, uid, SeatId(0));

@@ -4,11 +4,11 @@
 //! keys, `agent/runtime/src/driver/snapshot/save/content.rs`). A save makes this check between its data and its
 //! manifest, and does nothing else meanwhile. So the rest of its time is that of stream and upload.
 
-use agent::{
-    adapters::etcd::client::EtcdClient,
-    ports::etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream},
+use agent_host::etcd::client::EtcdClient;
+use agent_ports::{
+    etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream},
+    keys::LiveKeys,
 };
-use agent_ports::keys::LiveKeys;
 use async_trait::async_trait;
 use protocol::{
     cluster::MemberId,

@@ -9,8 +9,9 @@ use super::{
     load::Load,
     snapshot_runner::{BUMP, SEAT, Saved, SnapshotRunner, stores},
 };
-use agent::{adapters::s3::S3Store, ports::object_store::ObjectStore as _};
-use agent_ports::local_file::LocalFile;
+use agent_aws::s3::S3Store;
+use agent_host::disk::local_file::LocalFile;
+use agent_ports::object_store::ObjectStore as _;
 use etcd_client::Client;
 use serde::{Deserialize, Serialize};
 use std::{

@@ -2,7 +2,7 @@
 
 mod imports;
 
-use agent::cli::etcdadm;
+use agent::cli::CommandLine;
 use clap::error::ErrorKind;
 use simulations::drill::{hosts, scenarios};
 use std::{
@@ -102,7 +102,7 @@ fn decisions_do_not_know_bytes() {
     let offenders: Vec<String> = rust_files()
         .into_iter()
         .filter(|(name, _)| name.starts_with("protocol/src"))
-        .filter(|(name, _)| !name.contains("/wire/") && !name.contains("/compat/"))
+        .filter(|(name, _)| !name.contains("/wire/"))
         .filter(|(_, text)| text.contains("crate::wire") || text.contains("serde"))
         .map(|(name, _)| name)
         .collect();
@@ -114,12 +114,7 @@ fn commands_name_no_adapter() {
     let offenders: Vec<String> = rust_files()
         .into_iter()
         .filter(|(name, _)| name.starts_with("agent/src/cli"))
-        .filter(|(_, text)| {
-            let mut lines = text.lines().filter(|line| !line.starts_with("pub use "));
-            lines.any(|line| {
-                ["adapters::", "agent_aws::", "agent_host::"].iter().any(|it| line.contains(it))
-            })
-        })
+        .filter(|(_, text)| ["agent_aws::", "agent_host::"].iter().any(|it| text.contains(it)))
         .map(|(name, _)| name)
         .collect();
     all_hold("go through a port; main plugs the adapters in", &offenders);
@@ -333,7 +328,7 @@ fn unknown(command: &str, targets: &[String]) -> Option<String> {
         return None;
     }
     let arguments = words.iter().map(|word| OsString::from(word.trim_matches(['[', ']'])));
-    let error = etcdadm::CommandLine::parse(arguments).err()?;
+    let error = CommandLine::parse(arguments).err()?;
     let by_name = matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand);
     by_name.then(|| format!("{program}: {}", error.to_string().lines().next().unwrap_or_default()))
 }

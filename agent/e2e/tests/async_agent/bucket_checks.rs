@@ -14,7 +14,8 @@ use super::{
     host::node_config,
     world::{Shared, World},
 };
-use agent::{driver::download_snapshot_file, ports::clock::Clock};
+use agent_ports::clock::Clock;
+use agent_runtime::driver::download_snapshot_file;
 use protocol::{
     cluster::{Digest, SeatId},
     limits::SLOTS_MAX,

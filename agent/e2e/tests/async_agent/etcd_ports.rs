@@ -4,11 +4,11 @@
 //! the effect may have happened, but the agent gets no answer.
 
 use super::host::{Host, pause};
-use agent::ports::{
+use agent_ports::{
     etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream, StreamFacts},
+    keys::LiveKeys,
     service::{Service, ServiceError},
 };
-use agent_ports::keys::LiveKeys;
 use async_trait::async_trait;
 use protocol::{
     cluster::MemberId,

@@ -2,7 +2,7 @@
 //! [state](super::world).
 
 use super::{NAMES, run::AgentCluster, scenario::Fault, world::CallOutcome};
-use agent::adapters::aws;
+use agent_aws::aws;
 
 /// For how many milliseconds an agent stays away: longer than the leader waits for silent members.
 pub(crate) const AWAY: u64 = 40_000;

@@ -8,15 +8,13 @@ use super::{
     save_faults::{SaveStep, pause_save},
     world::Shared,
 };
-use agent::{
-    adapters::s3::S3Store,
-    ports::{
-        chunk_source::{ChunkSource, SizeAndDigest},
-        etcd::{SnapshotStream, StreamFacts},
-        object_store::{
-            ListedObject, ListedPart, Object, ObjectStore, ObjectTail, ObjectVersion, PutOutcome,
-            StoreError,
-        },
+use agent_aws::s3::S3Store;
+use agent_ports::{
+    chunk_source::{ChunkSource, SizeAndDigest},
+    etcd::{SnapshotStream, StreamFacts},
+    object_store::{
+        ListedObject, ListedPart, Object, ObjectStore, ObjectTail, ObjectVersion, PutOutcome,
+        StoreError,
     },
 };
 use async_trait::async_trait;

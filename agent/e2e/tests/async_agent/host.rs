@@ -9,24 +9,22 @@ use super::{
     transport,
     world::{Shared, Store},
 };
-use agent::{
-    adapters::{aws, dynamodb::DynamoTable, s3::S3Store},
-    driver::{
-        NodeConfig, Ports,
-        lock::Locks,
-        run::{Agent, AgentParts},
-    },
-    ports::{
-        chunk_source::ChunkSource,
-        clock::Clock,
-        machine::{Machine, MachineError},
-        snapshots::{
-            Comparison, InspectedSnapshot, RecordedContent, RehearsalResult, RestoredMember,
-            SalvagedData, SnapshotError, Snapshots, VerifiedFile,
-        },
+use agent_aws::{aws, dynamodb::DynamoTable, s3::S3Store};
+use agent_ports::{
+    chunk_source::ChunkSource,
+    clock::Clock,
+    keys::KeyHistory,
+    machine::{Machine, MachineError},
+    snapshots::{
+        Comparison, InspectedSnapshot, RecordedContent, RehearsalResult, RestoredMember,
+        SalvagedData, SnapshotError, Snapshots, VerifiedFile,
     },
 };
-use agent_ports::keys::KeyHistory;
+use agent_runtime::driver::{
+    NodeConfig, Ports,
+    lock::Locks,
+    run::{Agent, AgentParts},
+};
 use async_trait::async_trait;
 use protocol::{
     cluster::{ClusterId, Digest, Instance, Nonce, Seat, SeatId},
@@ -186,7 +184,7 @@ pub(crate) fn node_config(scratch: &Path) -> NodeConfig {
         socket: scratch.join("etcd.sock"),
         state_dir: scratch.to_owned(),
         incremental: true,
-        snapshot_keys: agent::driver::snapshot::keys::SnapshotKeys::default(),
+        snapshot_keys: agent_runtime::driver::snapshot::keys::SnapshotKeys::default(),
         hold: None,
     }
 }

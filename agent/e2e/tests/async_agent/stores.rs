@@ -9,7 +9,7 @@ use super::{
     bucket_reader::read_object,
     world::{RequestMode, Shared, Store},
 };
-use agent::adapters::dynamodb::expressions::{ROW, UID};
+use agent_aws::dynamodb::expressions::{ROW, UID};
 use bytes::Bytes;
 use dynoxide::{Database, DynoxideError};
 use http_body_util::{BodyExt, Full};

@@ -6,7 +6,7 @@ use super::{
     NAMES,
     world::{CallOutcome, Shared, Store},
 };
-use agent::adapters::aws::{self, Transport};
+use agent_aws::aws::{self, Transport};
 use aws_sdk_s3::primitives::SdkBody;
 use aws_smithy_async::time::TimeSource;
 use aws_smithy_runtime_api::{

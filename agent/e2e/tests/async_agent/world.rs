@@ -11,7 +11,7 @@ use super::{
     save_faults::SaveStep,
     scenario::Fault,
 };
-use agent::driver::Ports;
+use agent_runtime::driver::Ports;
 use fastrand::Rng;
 use protocol::{
     cluster::{ClusterId, MemberId},

@@ -4,10 +4,8 @@
 mod restore_file;
 
 use crate::cluster::{self, bucket, run};
-use agent::{
-    adapters::s3::S3Store,
-    ports::object_store::{ObjectStore as _, PutOutcome},
-};
+use agent_aws::s3::S3Store;
+use agent_ports::object_store::{ObjectStore as _, PutOutcome};
 use protocol::wire::Keys;
 use sim_drill::{
     host::Host,

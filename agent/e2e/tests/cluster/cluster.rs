@@ -3,7 +3,7 @@
 //! Needs etcd in `REQUORUM_ETCD_DIR` (default `target/tools/etcd/bin`) and the built program. Without a full
 //! build of the workspace, run `cargo build --workspace --bins` first.
 
-use agent::adapters::{
+use agent_aws::{
     aws::{self, clients},
     s3::S3Store,
 };

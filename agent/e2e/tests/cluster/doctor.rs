@@ -6,7 +6,7 @@ use sim_stores::{front, moto};
 pub(crate) mod protection;
 mod unlisted;
 
-use agent::adapters::aws::{AwsOverrides, clients};
+use agent_aws::aws::{AwsOverrides, clients};
 use aws_sdk_s3::types::{
     BucketLifecycleConfiguration, BucketVersioningStatus, ExpirationStatus, LifecycleExpiration,
     LifecycleRule, LifecycleRuleFilter, NoncurrentVersionExpiration, Tag, Transition,

@@ -1,7 +1,7 @@
 //! Tests `restore --new-cluster` with each kind of source, and the commands that need only the bucket's settings.
 
 use crate::cluster::{self, bucket, etcd_dir, program, run};
-use agent::ports::object_store::ObjectStore as _;
+use agent_ports::object_store::ObjectStore as _;
 use etcd_client::DeleteOptions;
 use protocol::{
     cluster::Digest,

@@ -1,7 +1,7 @@
 //! Tests a damaged chain, automatic pruning, and what `status` and `doctor` say about the growth of the bucket.
 
 use crate::cluster::{self, bucket, etcd_dir, program, run};
-use agent::ports::object_store::ObjectStore as _;
+use agent_ports::object_store::ObjectStore as _;
 use protocol::wire::{encode_manifest, parse_manifest};
 use serde_json::Value;
 use sim_drill::{

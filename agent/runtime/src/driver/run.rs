@@ -13,14 +13,16 @@ use super::{
 use crate::{
     driver::executor::{Executor, NodeConfig, Ports},
     report::{
-        cost::{RequestCounter, RequestWindow},
+        cost::RequestWindow,
         history::{EventKind, HistoryEvent},
         node::{NodeReport, RuleDocument},
         overview::{OverviewDocument, OverviewSources, agent_reports},
         promise::{PromiseDocument, name_long_work},
     },
 };
-use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser, watchdog::Watchdog};
+use agent_ports::{
+    node_checks::NodeChecks, rehearser::Rehearser, requests::RequestCounter, watchdog::Watchdog,
+};
 use protocol::{
     checks::{Check, CheckInput, CheckKind, CheckResult},
     cluster::SeatId,

@@ -1,7 +1,7 @@
 //! Sums an agent's requests to the stores by the hour, and prices them for `status --cost`.
 
 use super::{storage_cost::StorageCost, units::in_cents};
-pub use agent_ports::requests::{RequestCounter, RequestKind, Requests};
+use agent_ports::requests::{RequestCounter, RequestKind, Requests};
 use protocol::time::{Moment, Span};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};

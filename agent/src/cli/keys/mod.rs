@@ -7,9 +7,8 @@ pub(crate) mod restore;
 use super::{
     Context,
     direct::connection::{KeyConnection, Members},
-    interrupted::unless_interrupted,
 };
-use crate::{config::is_workstation, render};
+use crate::{config::is_workstation, interrupted::unless_interrupted, render};
 use agent_ports::keys::KeySelection;
 use agent_runtime::{
     commands::{

@@ -5,7 +5,8 @@ mod objects;
 mod old_cluster;
 mod rebuild;
 
-use super::{Context, interrupted::unless_interrupted};
+use super::Context;
+use crate::interrupted::unless_interrupted;
 use agent_runtime::exit::Problem;
 use clap::Subcommand;
 

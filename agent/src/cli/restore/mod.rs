@@ -9,7 +9,6 @@ mod precheck;
 use super::{
     Context,
     confirm::confirm,
-    interrupted::unless_interrupted,
     keys::{
         live_sources,
         past::{self, PastFlags, Time},
@@ -21,6 +20,7 @@ use super::{
 };
 use crate::{
     config::EtcdOwner,
+    interrupted::unless_interrupted,
     local::{AgentRequest, operator_name},
     render,
 };

@@ -4,11 +4,11 @@
 pub(super) mod adopt;
 mod get;
 
-use super::{
-    Context, azure,
+use super::{Context, azure};
+use crate::{
     interrupted::{input_closed, unless_interrupted},
+    render,
 };
-use crate::render;
 use agent_runtime::{
     commands::{pruning::PrunePlan, rehearsal},
     exit::{Code, Problem},

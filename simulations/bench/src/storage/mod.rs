@@ -7,8 +7,9 @@ mod months;
 pub(crate) mod objects;
 
 use super::{Fallible, cost::counted, page};
-use agent::report::{
-    cost::{PRICES, RequestKind, Requests, usd_per_month},
+use agent_ports::requests::{RequestKind, Requests};
+use agent_runtime::report::{
+    cost::{PRICES, usd_per_month},
     storage_cost::{mean_days, storage_usd},
 };
 use futures::future::try_join_all;

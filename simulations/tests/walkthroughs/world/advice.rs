@@ -168,9 +168,6 @@ fn check_command(action: &OperatorAction) {
     #[cfg(feature = "drill")]
     if action.argv[0] == "requorum" {
         let words = action.argv.iter().map(std::ffi::OsString::from);
-        assert!(
-            agent::cli::etcdadm::CommandLine::parse(words).is_ok(),
-            "invalid command: {action:?}"
-        );
+        assert!(agent::cli::CommandLine::parse(words).is_ok(), "invalid command: {action:?}");
     }
 }

@@ -1,13 +1,11 @@
 //! Follows docs/guides/everything-is-gone.md with the policies that `generate iam` prints.
 
 use super::{Stores, TIMEOUT, access_keys, run};
-use agent::{
-    adapters::{
-        aws::{AwsOverrides, clients},
-        s3::S3Store,
-    },
-    ports::object_store::{ObjectStore as _, StoreError},
+use agent_aws::{
+    aws::{AwsOverrides, clients},
+    s3::S3Store,
 };
+use agent_ports::object_store::{ObjectStore as _, StoreError};
 use protocol::{
     cluster::SeatId,
     wire::{Keys, parse_cluster},

@@ -1,13 +1,11 @@
 //! Breaks the protection of a real cluster, and repairs it with the commands that `status` suggests.
 
 use crate::{cluster, doctor::run_doctor};
-use agent::{
-    adapters::{
-        aws::{AwsOverrides, clients},
-        dynamodb::DynamoTable,
-    },
-    ports::registry::{Registry as _, RowWrite},
+use agent_aws::{
+    aws::{AwsOverrides, clients},
+    dynamodb::DynamoTable,
 };
+use agent_ports::registry::{Registry as _, RowWrite};
 use protocol::registry::Guard;
 use serde_json::{Value, json};
 use sim_drill::{cluster::Cluster, host::Host, status::says, stores::Client};

@@ -69,7 +69,8 @@ async fn a_value_that_is_too_large_does_not_stop_later_keys() {
     }
     etcd.delete("/", Some(DeleteOptions::new().with_prefix())).await.expect("deleted");
     let line = "keys restore --prefix / --revision 4 --yes --because test";
-    let said = exits(&cluster.hosts[0], line, agent::exit::Code::PartlyWritten as i32).await;
+    let said =
+        exits(&cluster.hosts[0], line, agent_runtime::exit::Code::PartlyWritten as i32).await;
     assert!(said.contains("conditional write of /b") && !said.contains("meanwhile"), "{said}");
     assert_eq!(Vec::from_iter(read(&mut etcd).await.1.into_keys()), [b"/a", b"/c"]);
 }

@@ -200,7 +200,7 @@ async fn encrypted_claims_and_volumes_are_never_parted() {
     for line in
         [&restore.replace('4', "7"), "kube undelete pvc/data pv/data -n shop --because oops --yes"]
     {
-        let said = exits(host, line, agent::exit::Code::PartlyWritten as i32).await;
+        let said = exits(host, line, agent_runtime::exit::Code::PartlyWritten as i32).await;
         assert!(said.contains("too large"), "{said}");
         assert_eq!(read(&mut etcd).await.1.len(), 1, "{line}");
     }

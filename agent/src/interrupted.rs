@@ -3,7 +3,7 @@
 //! Dropping the verb's work removes its files and child processes. `main` waits until its uploads are
 //! aborted.
 
-pub(crate) use agent_host::process::hangup::hung_up;
+use agent_host::process::hangup::hung_up;
 use agent_runtime::exit::{Code, Problem};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::{future::Future, io};
@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 ///
 /// # Errors
 /// Those of the work, and [`Code::Failed`] if it was interrupted.
-pub(super) async fn unless_interrupted<T>(
+pub(crate) async fn unless_interrupted<T>(
     work: impl Future<Output = Result<T, Problem>>,
     done: &str,
 ) -> Result<T, Problem> {
@@ -34,7 +34,7 @@ pub(super) async fn unless_interrupted<T>(
 }
 
 /// Waits until the agent closes standard input, or ends.
-pub(super) async fn input_closed() {
+pub(crate) async fn input_closed() {
     // The agent may be killed while it has stopped this process.
     set_parent_process_death_signal(Some(Signal::CONT)).ok();
     let (closed, notice) = tokio::sync::oneshot::channel::<()>();
