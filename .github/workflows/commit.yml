@@ -14,18 +14,7 @@ concurrency:
 
 # The scripts in .ci fetch their tools from Debian, so jobs run in a Debian container.
 jobs:
-  test:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    container:
-      image: rust:1.95-bookworm
-      options: --init
-    steps:
-      - uses: actions/checkout@v4
-      - run: git config --global --add safe.directory "$PWD" && rustup component add clippy rustfmt
-      - run: make test
-
-  test-system:
+  ci:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
@@ -34,15 +23,6 @@ jobs:
       options: --init --privileged --volume /tmp
     steps:
       - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0 # released agents are built from the history
-      - uses: actions/setup-go@v5
-        with:
-          go-version: "1.26"
-          cache-dependency-path: .ci/tools-*
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
       - run: git config --global --add safe.directory "$PWD" && rustup component add clippy rustfmt
-      - run: apt-get update && apt-get install --yes iproute2 npm python3-venv
-      - run: make test-system
+      - run: apt-get update && apt-get install --yes iproute2 npm
+      - run: .ci/run

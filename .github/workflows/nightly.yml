@@ -18,23 +18,11 @@ jobs:
       - uses: actions/checkout@v4
       - run: make prove
 
-  mixed-agents:
-    runs-on: ubuntu-24.04
-    container:
-      image: rust:1.95-bookworm
-      options: --init
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0 # released agents are built from the history
-      - run: git config --global --add safe.directory "$PWD"
-      - run: make drill-mixed-agents
-
-  slow-drills:
+  test-system:
     strategy:
       fail-fast: false
       matrix:
-        target: [drill-kubeadm, drill-statefulset, test-kubernetes, test-members]
+        suites: [system, kubeadm, statefulset, kubernetes, members, versions]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
@@ -42,6 +30,8 @@ jobs:
       options: --init --privileged --volume /tmp
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the released agent is built from the history
       - uses: actions/setup-go@v5
         with:
           go-version: "1.26"
@@ -50,8 +40,8 @@ jobs:
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$PWD"
-      - run: apt-get update && apt-get install --yes iproute2
-      - run: make ${{ matrix.target }}
+      - run: apt-get update && apt-get install --yes iproute2 npm python3-venv
+      - run: make test-system SUITES=${{ matrix.suites }}
 
   deny:
     runs-on: ubuntu-24.04

@@ -53,6 +53,7 @@ fn a_profile_selects_its_mode_with_any_seed() {
 }
 
 #[test]
+#[ignore = "takes minutes; the suite `simulations` runs it"]
 fn seeds_that_failed_once_hold() {
     let mut played = 0;
     for line in SEEDS.lines().filter(|line| !line.starts_with('#')) {

@@ -10,7 +10,7 @@ use control_plane::{ControlPlane, OBJECTS};
 use sim_drill::writer::connect;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Kubernetes: make test-kubernetes"]
+#[ignore = "needs Kubernetes: make test-system SUITES=kubernetes"]
 async fn a_deleted_namespace_comes_back() {
     let cluster = cluster::cluster().await;
     let (plane, host) = (ControlPlane::start(&cluster, "/registry").await, &cluster.hosts[0]);

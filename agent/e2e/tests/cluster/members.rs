@@ -123,7 +123,7 @@ async fn a_waiting_join_gives_way_to_the_removal_of_a_dead_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "run by `make test-members`"]
+#[ignore = "run by the suite `members`"]
 async fn slow_a_waiting_join_continues_after_a_removal_by_hand() {
     let mut cluster = cluster::cluster().await;
     let node = new_node(&cluster, "etcd4").await;
@@ -138,7 +138,7 @@ async fn slow_a_waiting_join_continues_after_a_removal_by_hand() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "run by `make test-members`"]
+#[ignore = "run by the suite `members`"]
 async fn slow_wait_follows_a_replacement_a_rollback_and_an_abort() {
     let mut cluster = cluster::cluster().await;
     let node = new_node(&cluster, "etcd4").await;
@@ -181,7 +181,7 @@ async fn the_guide_for_two_lost_machines_can_be_pasted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "run by `make test-members`"]
+#[ignore = "run by the suite `members`"]
 async fn slow_a_node_with_the_volume_of_a_lost_machine_replaces_it() {
     let mut cluster = cluster::cluster().await;
     put(&cluster.hosts[0], "kept").await;

@@ -192,7 +192,9 @@ impl ClusterView<'_> {
     /// A gate that ran just before the marker was written may still have started etcd. So only an observation made
     /// after the write proves that etcd is stopped (A3).
     fn confirm_stopped(&self) -> Option<Step> {
-        if mutant::is(Mutant::NoSecondLook) || mutant::is(Mutant::MarkedWhileRunning) {
+        let skipping =
+            [Mutant::NoSecondLook, Mutant::MarkedWhileRunning, Mutant::RecordBeforeMarker];
+        if skipping.into_iter().any(mutant::is) {
             return None;
         }
         if !self.is_stopped() {

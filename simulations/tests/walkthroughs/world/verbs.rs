@@ -360,7 +360,6 @@ impl World {
             None if what == "protected" => self.is_protected(),
             None if what == "called-dead" => self.is_any_called_dead(),
             None if what == "led" => self.is_any_leader_shown(),
-            None if what == "alarmed" => !self.alarms.is_empty(),
             None if what == "revision-rose" => self.served_revision() > self.acked_revision,
             None if what == "write-delayed" => matches!(self.late_write, LateWrite::UnderWay(..)),
             None if what == "diverged-data-saved" => {

@@ -12,7 +12,7 @@ fn command<'a>(said: &'a str, words: &str) -> &'a str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Kubernetes: make test-kubernetes"]
+#[ignore = "needs Kubernetes: make test-system SUITES=kubernetes"]
 async fn the_plan_names_what_will_not_work() {
     let cluster = cluster::cluster().await;
     let shop = Shop::open(&cluster).await;
@@ -62,7 +62,7 @@ async fn the_plan_names_what_will_not_work() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Kubernetes: make test-kubernetes"]
+#[ignore = "needs Kubernetes: make test-system SUITES=kubernetes"]
 async fn a_service_whose_port_is_taken_is_printed() {
     let cluster = cluster::cluster().await;
     let shop = Shop::open(&cluster).await;
@@ -91,7 +91,7 @@ async fn a_service_whose_port_is_taken_is_printed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Kubernetes: make test-kubernetes"]
+#[ignore = "needs Kubernetes: make test-system SUITES=kubernetes"]
 async fn an_overwritten_deployment_is_reverted_as_advised() {
     let cluster = cluster::cluster().await;
     let (shop, host) = (Shop::open(&cluster).await, &cluster.hosts[0]);
@@ -106,7 +106,7 @@ async fn an_overwritten_deployment_is_reverted_as_advised() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Kubernetes: make test-kubernetes"]
+#[ignore = "needs Kubernetes: make test-system SUITES=kubernetes"]
 async fn a_claim_that_a_scale_down_deleted_comes_back_as_advised() {
     let cluster = cluster::cluster().await;
     let (shop, host) = (Shop::open(&cluster).await, &cluster.hosts[0]);

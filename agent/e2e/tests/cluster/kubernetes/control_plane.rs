@@ -93,7 +93,7 @@ impl<'a> ControlPlane<'a> {
     fn spawn(&mut self, name: &str, words: &str) {
         let log = File::create(self.cluster.dir().join(format!("{name}.log"))).expect("a log");
         let child = self.command(program(name), words).stdout(Stdio::null()).stderr(log).spawn();
-        self.programs.push(child.expect("it starts: run `make test-kubernetes`"));
+        self.programs.push(child.expect("it starts: run `make test-system SUITES=kubernetes`"));
     }
 
     /// Runs kubectl until it succeeds with such an output.

@@ -22,7 +22,7 @@ impl Shop<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Kubernetes: make test-kubernetes"]
+#[ignore = "needs Kubernetes: make test-system SUITES=kubernetes"]
 async fn three_and_four_levels_of_owners_stay() {
     // With the short timers the agents would take most of a core for all rounds.
     let options =

@@ -82,7 +82,7 @@ impl<'a> Shop<'a> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Kubernetes: make test-kubernetes"]
+#[ignore = "needs Kubernetes: make test-system SUITES=kubernetes"]
 async fn a_namespace_comes_back_without_a_lost_claim() {
     let cluster = cluster::cluster().await;
     let shop = Shop::open(&cluster).await;
@@ -123,7 +123,7 @@ async fn a_namespace_comes_back_without_a_lost_claim() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Kubernetes: make test-kubernetes"]
+#[ignore = "needs Kubernetes: make test-system SUITES=kubernetes"]
 async fn objects_come_back_with_what_they_took_along() {
     let cluster = cluster::cluster().await;
     let shop = Shop::open(&cluster).await;
@@ -168,7 +168,7 @@ async fn objects_come_back_with_what_they_took_along() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Kubernetes: make test-kubernetes"]
+#[ignore = "needs Kubernetes: make test-system SUITES=kubernetes"]
 async fn neither_advice_nor_a_write_makes_kubernetes_reclaim_a_volume() {
     let cluster = cluster::cluster().await;
     let shop = Shop::open(&cluster).await;

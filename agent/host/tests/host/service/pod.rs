@@ -1,5 +1,5 @@
 //! Runs a member as a static pod, and tests what only that kind has. The tests start the gate as the kubelet would, but
-//! without a container; `make drill-kubeadm` has the real kubelet.
+//! without a container; the suite `kubeadm` has the real kubelet.
 
 use super::{OPEN, QUARANTINED};
 use crate::common::{
