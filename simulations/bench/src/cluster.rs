@@ -6,10 +6,10 @@
 use super::{Arguments, Fallible};
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
-use sim_drill::{
+use sim_drill::process;
+use sim_stores::{
     object_files::Files,
     object_server::{Credentials, ObjectServer},
-    process,
 };
 use std::{
     net::{Ipv4Addr, TcpListener},

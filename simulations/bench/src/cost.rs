@@ -12,9 +12,9 @@ use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
     status::Status,
-    stores::Client,
 };
 use sim_pace::Pace;
+use sim_stores::stores::Client;
 use std::{
     path::Path,
     time::{Duration, Instant},

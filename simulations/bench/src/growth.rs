@@ -15,10 +15,10 @@ use protocol::{
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
-    stores::{BUCKET, Client, PREFIX, TABLE},
     writer::connect,
 };
 use sim_pace::Pace;
+use sim_stores::stores::{BUCKET, Client, PREFIX, TABLE};
 use std::{
     path::Path,
     time::{Duration, Instant},

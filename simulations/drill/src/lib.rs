@@ -21,8 +21,3 @@ pub mod html;
 pub mod scenarios;
 pub mod rig;
 pub mod hosts;
-
-pub use sim_stores::{
-    cloud_server, link, object_files, object_server, object_store, outside, policy, relay, stores,
-    table_server, trouble,
-};

@@ -12,9 +12,7 @@ use protocol::lock::LockKind;
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     hosts::{self, HostScenario},
-    html,
-    outside::OutsideBucket,
-    picture,
+    html, picture,
     process::interrupted,
     report::{self, Report},
     rig,
@@ -23,11 +21,14 @@ use sim_drill::{
         standalone::{self, Standalone},
     },
     small_disk::SmallDisk,
-    stores::{Client, Stores},
     timeline::{Tell, TimelineEntry},
-    trouble::Trouble,
 };
 use sim_pace::Pace;
+use sim_stores::{
+    outside::OutsideBucket,
+    stores::{Client, Stores},
+    trouble::Trouble,
+};
 use std::{
     fs,
     io::{IsTerminal as _, Write as _},

@@ -1,6 +1,7 @@
 //! A link between etcd's members that can be cut without root: a proxy at each peer URL.
 
-use crate::{cluster::Cluster, host::Host, trouble::Trouble};
+use crate::{cluster::Cluster, host::Host};
+use sim_stores::trouble::Trouble;
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},

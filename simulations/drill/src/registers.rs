@@ -5,11 +5,11 @@
 
 use crate::{
     client_url::ClientUrl,
-    trouble::Trouble,
     writer::{TIMEOUT, connect},
 };
 use etcd_client::{Client, Compare, CompareOp, GetResponse, Txn, TxnOp, TxnOpResponse};
 use serde::Serialize;
+use sim_stores::trouble::Trouble;
 use std::{
     collections::BTreeSet,
     path::Path,

@@ -8,12 +8,10 @@
 mod disk;
 mod space;
 
-use crate::{
-    process::GONE_WITHIN,
-    trouble::{Trouble, block_until},
-};
+use crate::process::GONE_WITHIN;
 use disk::Disk;
 use rustix::process::{Pid, Signal, kill_process};
+use sim_stores::trouble::{Trouble, block_until};
 pub use space::enter;
 use std::{
     fs,

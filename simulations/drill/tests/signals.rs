@@ -2,7 +2,8 @@
 //! `REQUORUM_ETCD_DIR` (default `target/tools/etcd/bin`).
 
 use rustix::process::Signal;
-use sim_drill::{process, trouble::until};
+use sim_drill::process;
+use sim_stores::trouble::until;
 use std::{fs, process::Stdio, time::Duration};
 
 /// The processes whose command line or environment has this text.

@@ -4,7 +4,7 @@ mod imports;
 
 use agent::cli::CommandLine;
 use clap::error::ErrorKind;
-use simulations::drill::{hosts, scenarios};
+use sim_drill::{hosts, scenarios};
 use std::{
     ffi::OsString,
     fs,

@@ -28,7 +28,7 @@ use protocol::{
     time::Moment,
     wire::{Keys, parse_manifest, parse_plan, parse_vote},
 };
-use sim_drill::object_store;
+use sim_stores::object_store;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,

@@ -6,7 +6,7 @@ mod fake;
 
 use super::BUCKET;
 use futures::{FutureExt, StreamExt};
-use sim_drill::{
+use sim_stores::{
     object_files,
     object_store::{self, Listing},
 };

@@ -15,12 +15,12 @@ use super::{
 };
 use fastrand::Rng;
 use protocol::registry::Phase;
-use sim_drill::{
+use sim_model::world::seats;
+use sim_stores::{
     object_files::Files,
     object_server::{self, Credentials},
     object_store,
 };
-use sim_model::world::seats;
 use std::{
     cell::Cell,
     collections::BTreeMap,

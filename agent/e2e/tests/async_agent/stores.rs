@@ -23,7 +23,7 @@ use hyper_util::rt::TokioIo;
 use protocol::{registry::Records, wire};
 use s3s::service::S3Service;
 use serde_json::{Map, Value, json};
-use sim_drill::object_store;
+use sim_stores::object_store;
 use std::{error::Error, future::Future, io, net::Ipv4Addr, sync::Arc};
 use turmoil::net::TcpListener;
 

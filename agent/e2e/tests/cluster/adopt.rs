@@ -7,10 +7,8 @@ use crate::cluster::{self, bucket, run};
 use agent_aws::s3::S3Store;
 use agent_ports::object_store::{ObjectStore as _, PutOutcome};
 use protocol::wire::Keys;
-use sim_drill::{
-    host::Host,
-    stores::{BUCKET, PREFIX},
-};
+use sim_drill::host::Host;
+use sim_stores::stores::{BUCKET, PREFIX};
 use std::process::Command;
 
 /// Length of the digest at the end of a snapshot from etcd's API.

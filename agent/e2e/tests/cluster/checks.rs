@@ -9,8 +9,8 @@ use sim_drill::{
     cluster::{Cluster, DrillOptions, IDENTITY_FILE, RECIPIENTS},
     host::{Host, Wipe},
     status::{self, says},
-    stores::PREFIX,
 };
+use sim_stores::stores::PREFIX;
 use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command, time::Instant};
 
 type Settings = &'static [(&'static str, &'static str)];

@@ -11,9 +11,9 @@ use etcd_client::{Error, GetResponse};
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
-    stores::{BUCKET, Client},
     verdict::connect_patiently,
 };
+use sim_stores::stores::{BUCKET, Client};
 use std::{
     path::{Path, PathBuf},
     time::{Duration, Instant},

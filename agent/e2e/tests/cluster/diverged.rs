@@ -10,10 +10,10 @@ use sim_drill::{
     host::{Host, Wipe},
     process::{etcd_on, kill_and_await},
     status::{count_in, says},
-    stores::{BUCKET, PREFIX},
     verdict::connect_patiently,
     writer::connect,
 };
+use sim_stores::stores::{BUCKET, PREFIX};
 use std::{
     path::{Path, PathBuf},
     process::Command,

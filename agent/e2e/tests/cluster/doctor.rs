@@ -2,7 +2,7 @@
 //! time.
 
 use crate::cluster;
-use sim_stores::{front, moto};
+use sim_stores::{front, moto, stores::Client, trouble::until};
 pub(crate) mod protection;
 mod unlisted;
 
@@ -18,8 +18,6 @@ use serde_json::{Value, json};
 use sim_drill::{
     cluster::{Cluster, free_ips},
     host::Host,
-    stores::Client,
-    trouble::until,
 };
 use std::{
     collections::BTreeMap,

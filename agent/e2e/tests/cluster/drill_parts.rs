@@ -11,10 +11,10 @@ use sim_drill::{
     host::{Host, Wipe},
     process::etcds_below,
     timeline::{Timeline, TimelineEntry},
-    trouble::{Trouble, until},
     verdict::{self, Checks},
     writer::{Writer, key},
 };
+use sim_stores::trouble::{Trouble, until};
 use std::{
     collections::BTreeMap,
     fs,

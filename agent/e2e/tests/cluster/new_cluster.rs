@@ -15,10 +15,10 @@ use sim_drill::{
     cluster::{Cluster, free_ips},
     host::Host,
     status::says,
-    stores::{BUCKET, Client, PREFIX},
     verdict,
     writer::connect,
 };
+use sim_stores::stores::{BUCKET, Client, PREFIX};
 use std::{path::Path, process::Command};
 
 const KEY: &str = "/registry/namespaces/shop";

@@ -7,8 +7,8 @@ use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
     status::says,
-    stores::PREFIX,
 };
+use sim_stores::stores::PREFIX;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn giving_up_a_node_is_shown_confirmed_and_recorded() {

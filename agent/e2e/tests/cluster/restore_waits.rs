@@ -8,9 +8,9 @@ use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Wipe,
     status::says,
-    stores::PREFIX,
     verdict::connect_patiently,
 };
+use sim_stores::stores::PREFIX;
 use std::fs;
 
 async fn started() -> Cluster {

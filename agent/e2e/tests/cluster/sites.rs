@@ -11,12 +11,11 @@ use sim_drill::{
     host::Host,
     peer_link::PeerLink,
     status::{self, Status, says},
-    stores::PREFIX,
-    trouble::Trouble,
     verdict::{self, Checks},
     writer::Writer,
 };
 use sim_pace::Pace;
+use sim_stores::{stores::PREFIX, trouble::Trouble};
 use std::time::{Duration, Instant};
 
 /// A cluster in witness mode that prefers site 0, and clients that write to all members.

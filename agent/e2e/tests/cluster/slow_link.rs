@@ -8,10 +8,12 @@ use agent_ports::{
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::{Host, Wipe},
-    link::Link,
     status::says,
-    stores::{PREFIX, Stores},
     verdict::connect_patiently,
+};
+use sim_stores::{
+    link::Link,
+    stores::{PREFIX, Stores},
 };
 
 const NO_SAVES: (&str, &str) = ("REQUORUM_SNAPSHOT_INTERVAL", "0s");

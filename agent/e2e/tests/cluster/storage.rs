@@ -8,8 +8,8 @@ use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::{Host, Wipe},
     status::says,
-    stores::{BUCKET, Client, PREFIX},
 };
+use sim_stores::stores::{BUCKET, Client, PREFIX};
 use std::time::Duration;
 
 /// Saves so many snapshots by hand, each after a write.

@@ -17,9 +17,9 @@ use sim_drill::{
     client_url::ClientUrl,
     cluster::Cluster,
     host::Host,
-    stores::PREFIX,
     writer::{TIMEOUT, Writer, connect},
 };
+use sim_stores::stores::PREFIX;
 use std::{
     ops::Range,
     time::{Duration, Instant},

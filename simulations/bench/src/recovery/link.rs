@@ -13,10 +13,9 @@ use agent_ports::{local_file::LocalFile, object_store::ObjectStore as _};
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
-    link::Link,
-    stores::Stores,
 };
 use sim_pace::Pace;
+use sim_stores::{link::Link, stores::Stores};
 use std::{path::Path, str::FromStr, time::Instant};
 
 /// The MB of the database and the Mbit/s of the link: `1000@100`, or with survivor first `1000@100:first`.

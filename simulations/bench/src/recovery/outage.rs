@@ -3,7 +3,8 @@
 use super::case::{Case, Variant};
 use crate::Fallible;
 use serde_json::Value;
-use sim_drill::{cluster::Cluster, host::Wipe, link::Link, timeline::Timeline, writer::Writer};
+use sim_drill::{cluster::Cluster, host::Wipe, timeline::Timeline, writer::Writer};
+use sim_stores::link::Link;
 use std::{
     sync::Arc,
     time::{Duration, Instant},

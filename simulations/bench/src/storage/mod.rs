@@ -20,9 +20,9 @@ use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
     status::Status,
-    stores::PREFIX,
 };
 use sim_pace::Pace;
+use sim_stores::stores::PREFIX;
 use std::{
     path::Path,
     time::{Duration, Instant},

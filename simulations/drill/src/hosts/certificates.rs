@@ -3,12 +3,12 @@
 //! Each drill has its own authority. The hosts get certificates as files and settings with the names that
 //! kube-aws uses. etcd accepts only clients with a certificate.
 
-use crate::trouble::Trouble;
 use etcd_client::{Certificate, Identity, TlsOptions};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     date_time_ymd,
 };
+use sim_stores::trouble::Trouble;
 
 /// The directory in which kube-aws keeps certificates.
 pub(super) const DIR: &str = "/etc/ssl/certs";

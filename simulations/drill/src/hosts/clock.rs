@@ -8,7 +8,8 @@ use super::{
     Hosts,
     node::{AGENT, Node},
 };
-use crate::{hosts::test_cluster::HostCluster, status::Status, trouble::Trouble};
+use crate::{hosts::test_cluster::HostCluster, status::Status};
+use sim_stores::trouble::Trouble;
 use std::{fs, time::Duration};
 
 /// The environment of all programs on a host. kube-aws's unit writes it at each boot.

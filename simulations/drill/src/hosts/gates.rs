@@ -9,9 +9,9 @@ use super::{
 };
 use crate::{
     hosts::test_cluster::{DWELL, HostCluster},
-    trouble::Trouble,
     verdict,
 };
+use sim_stores::trouble::Trouble;
 
 /// The agent's stored state on the data volume. It exists once there is a fence marker.
 const MEMORY: &str = "/var/lib/etcd/.requorum/memory.json";

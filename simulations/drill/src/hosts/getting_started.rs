@@ -4,8 +4,8 @@
 //! their place.
 
 use super::Hosts;
-use crate::{
-    hosts::test_cluster::HostCluster,
+use crate::hosts::test_cluster::HostCluster;
+use sim_stores::{
     stores::{BUCKET, PREFIX},
     trouble::Trouble,
 };

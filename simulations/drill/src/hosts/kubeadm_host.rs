@@ -2,7 +2,8 @@
 //!
 //! `.ci/tools-kubeadm` makes the programs and the images.
 
-use crate::{rig::HostMachine, trouble::Trouble};
+use crate::rig::HostMachine;
+use sim_stores::trouble::Trouble;
 use std::{fs, path::Path};
 
 /// Where a host has the directory of `.ci/tools-kubeadm`.

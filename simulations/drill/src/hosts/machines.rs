@@ -8,7 +8,8 @@ use super::{
     node::{AGENT, ETCD, Node},
     test_cluster::{DWELL, HostCluster},
 };
-use crate::{status::says, trouble::Trouble, verdict};
+use crate::{status::says, verdict};
+use sim_stores::trouble::Trouble;
 use std::time::{Duration, Instant};
 
 const PREFIX_VARIABLE: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";

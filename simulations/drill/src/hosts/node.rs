@@ -7,9 +7,8 @@ use super::{
     certificates::{self, Authority, Validity},
     kubeadm_host, layouts,
 };
-use crate::{
-    client_url::ClientUrl, cluster::name, host::empty, rig::HostMachine, trouble::Trouble,
-};
+use crate::{client_url::ClientUrl, cluster::name, host::empty, rig::HostMachine};
+use sim_stores::trouble::Trouble;
 use std::{collections::BTreeMap, path::PathBuf, process::Output};
 
 /// The unit of etcd.

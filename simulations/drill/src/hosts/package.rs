@@ -6,10 +6,8 @@ use super::{
     Hosts,
     node::{AGENT, ETCD},
 };
-use crate::{
-    hosts::test_cluster::{EXPORTED, HostCluster},
-    trouble::Trouble,
-};
+use crate::hosts::test_cluster::{EXPORTED, HostCluster};
+use sim_stores::trouble::Trouble;
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -6,10 +6,10 @@
 use super::{Hosts, base, certificates::Authority, layouts, node::Installed, package};
 use crate::{
     client_url::ClientUrl, cluster::DrillOptions, hosts::test_cluster::HostCluster,
-    recording::Recorder, report::Report, timeline::Tell, trouble::Trouble, verdict::Checks,
-    writer::Writer,
+    recording::Recorder, report::Report, timeline::Tell, verdict::Checks, writer::Writer,
 };
 use sim_pace::Pace;
+use sim_stores::trouble::Trouble;
 use std::time::Duration;
 
 /// A drill on hosts.

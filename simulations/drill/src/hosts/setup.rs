@@ -6,9 +6,8 @@ use super::{
     Hosts, layouts,
     node::{AGENT, Node, OWN},
 };
-use crate::{
-    hosts::test_cluster::HostCluster,
-    status::says,
+use crate::{hosts::test_cluster::HostCluster, status::says};
+use sim_stores::{
     stores::{BUCKET, PREFIX},
     trouble::Trouble,
 };

@@ -9,10 +9,11 @@ use super::{
 };
 use crate::{
     cluster::DrillOptions, registers::Registers, report::Report, status::Status, timeline::Tell,
-    trouble::Trouble, verdict, writer::Writer,
+    verdict, writer::Writer,
 };
 use protocol::lock::LockKind;
 use sim_pace::Pace;
+use sim_stores::trouble::Trouble;
 use std::{
     path::Path,
     time::{Duration, Instant},

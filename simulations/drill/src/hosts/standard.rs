@@ -10,10 +10,10 @@ use super::{
 use crate::{
     hosts::test_cluster::{EXPORTED, HostCluster},
     status::Status,
-    trouble::Trouble,
     verdict,
 };
 use protocol::restart::RestartMeans;
+use sim_stores::trouble::Trouble;
 use std::time::Duration;
 
 impl HostCluster {

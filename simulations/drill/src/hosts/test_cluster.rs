@@ -9,12 +9,11 @@ use super::{
 };
 use crate::{
     report::Lost,
-    stores::BUCKET,
     timeline::{Tell, TimelineEntry},
-    trouble::Trouble,
     verdict::{self, Checks, Hash},
     writer::Writer,
 };
+use sim_stores::{stores::BUCKET, trouble::Trouble};
 use std::time::Duration;
 
 /// Writes before a failure and after a recovery.

@@ -3,7 +3,8 @@
 //! [`scenarios`](crate::hosts::scenarios) has its name. Results are recorded in the [`HostCluster`].
 
 use super::{Hosts, certificates::Validity, node::ETCD};
-use crate::{hosts::test_cluster::HostCluster, status::Status, status::says, trouble::Trouble};
+use crate::{hosts::test_cluster::HostCluster, status::Status, status::says};
+use sim_stores::trouble::Trouble;
 use std::time::Duration;
 
 impl HostCluster {

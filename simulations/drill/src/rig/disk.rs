@@ -3,7 +3,7 @@
 //! In: a directory, and a base disk that no host writes to. Out: the paths for the host's mounts. It is
 //! written only while the host is off, because changes below a mounted overlay have undefined effects.
 
-use crate::trouble::Trouble;
+use sim_stores::trouble::Trouble;
 use std::{
     fs,
     io::ErrorKind,

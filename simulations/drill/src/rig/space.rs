@@ -3,7 +3,7 @@
 //! The program is executed again with the same arguments, in namespaces of its own for network, mounts and
 //! processes. Only cgroups belong to the machine; they are removed at the end and by the next drill.
 
-use crate::trouble::Trouble;
+use sim_stores::trouble::Trouble;
 use std::{
     ffi::OsString,
     fs,

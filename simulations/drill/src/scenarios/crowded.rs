@@ -3,11 +3,9 @@
 //! Checks that snapshots are saved, and that the newest one is found and restored.
 
 use super::{Disks, damage::ClusterBucket, disks};
-use crate::{
-    scenarios::test_cluster::{LOAD, TestCluster},
-    trouble::Trouble,
-};
+use crate::scenarios::test_cluster::{LOAD, TestCluster};
 use protocol::{cluster::Digest, manifest::Manifest};
+use sim_stores::trouble::Trouble;
 
 const OBJECTS: u64 = 100_000;
 /// In a bucket outside the drill each is a request that may cost money. These still fill several pages.

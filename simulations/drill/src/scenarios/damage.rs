@@ -4,12 +4,13 @@
 //! reports it; and damaged snapshots that a restore must skip.
 
 use super::saved::Line;
-use crate::{scenarios::test_cluster::TestCluster, stores::Stores, trouble::Trouble};
+use crate::scenarios::test_cluster::TestCluster;
 use agent_ports::object_store::{ObjectStore, PutOutcome};
 use protocol::{
     manifest::Manifest,
     wire::{Keys, PACK_TRAILER, encode_manifest, parse_manifest},
 };
+use sim_stores::{stores::Stores, trouble::Trouble};
 
 /// How the data of a snapshot is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

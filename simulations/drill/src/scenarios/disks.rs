@@ -6,8 +6,8 @@ use super::Disks;
 use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
-    trouble::Trouble,
 };
+use sim_stores::trouble::Trouble;
 
 pub(super) async fn quorum_lost(test: &mut TestCluster, rested: bool) -> Result<(), Trouble> {
     test.load(LOAD).await?;

@@ -7,9 +7,9 @@ use crate::{
         test_cluster::{LOAD, Loss, TestCluster},
         upgrade::{agreed_version, common_version, replace_etcd, version},
     },
-    trouble::Trouble,
 };
 use serde_json::Value;
+use sim_stores::trouble::Trouble;
 use std::path::{Path, PathBuf};
 use tokio::process::Command;
 

@@ -10,8 +10,8 @@ use super::{
 use crate::{
     cluster::{IDENTITY_FILE, RECIPIENTS},
     scenarios::test_cluster::TestCluster,
-    trouble::Trouble,
 };
+use sim_stores::trouble::Trouble;
 
 /// The beginning of a stream that was encrypted with age.
 const AGE_HEADER: &[u8] = b"age-encryption.org/v1";

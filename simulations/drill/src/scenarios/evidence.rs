@@ -6,10 +6,10 @@ use super::Outcome;
 use crate::{
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::{RecoveryProgress, place},
-    trouble::Trouble,
     verdict,
 };
 use sim_pace::lasting;
+use sim_stores::trouble::Trouble;
 
 const BECAUSE: &str = "the drill removed the machine for good";
 

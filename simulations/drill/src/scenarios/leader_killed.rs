@@ -9,8 +9,8 @@ use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::{RecoveryProgress, place},
-    trouble::Trouble,
 };
+use sim_stores::trouble::Trouble;
 use std::fs;
 
 /// The last phase before the end.

@@ -8,10 +8,10 @@ use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::{RecoveryProgress, place},
-    trouble::Trouble,
     writer::connect,
 };
 use etcd_client::PutOptions;
+use sim_stores::trouble::Trouble;
 use std::time::Duration;
 
 /// The shortest lease that etcd grants: one and a half election timeouts, in whole seconds ([SRC]

@@ -5,8 +5,8 @@
 use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
-    trouble::Trouble,
 };
+use sim_stores::trouble::Trouble;
 
 pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
     test.load(LOAD).await?;

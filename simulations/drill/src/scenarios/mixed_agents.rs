@@ -9,9 +9,9 @@ use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::place,
-    trouble::Trouble,
     verdict::read_all,
 };
+use sim_stores::trouble::Trouble;
 use std::collections::BTreeSet;
 
 /// The machine whose agent shall lead. All others have the other kind of agent.

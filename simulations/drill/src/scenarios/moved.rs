@@ -6,10 +6,10 @@ use crate::{
     cluster::free_ips,
     host::{Host, Wipe},
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
-    trouble::Trouble,
     verdict,
     writer::connect,
 };
+use sim_stores::trouble::Trouble;
 use std::collections::BTreeSet;
 
 /// What is different from the day on which the cluster began.

@@ -5,11 +5,10 @@ use super::Part;
 use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
-    status,
-    trouble::Trouble,
-    verdict,
+    status, verdict,
 };
 use sim_pace::lasting;
+use sim_stores::trouble::Trouble;
 
 pub(super) async fn one_member_lost(test: &mut TestCluster, part: Part) -> Result<(), Trouble> {
     test.load(LOAD).await?;

@@ -7,12 +7,12 @@ use super::damage::ClusterBucket;
 use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
-    trouble::Trouble,
     verdict,
 };
 use agent_ports::object_store::PutOutcome;
 use protocol::lock::LockKind;
 use sim_pace::lasting;
+use sim_stores::trouble::Trouble;
 use std::path::PathBuf;
 
 const OUTDATED: &str = "REGISTRY_OUTDATED";

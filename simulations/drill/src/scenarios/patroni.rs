@@ -10,11 +10,11 @@ use crate::{
         postgres::{NODES, PatroniSettings, Postgres},
         test_cluster::{LOAD, Loss, TestCluster},
     },
-    trouble::Trouble,
     writer::connect,
 };
 use etcd_client::KeyValue;
 use sim_pace::Pace;
+use sim_stores::trouble::Trouble;
 use std::time::Instant;
 
 /// What Patroni goes through.

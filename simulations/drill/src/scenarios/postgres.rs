@@ -3,14 +3,11 @@
 //! In: what `.ci/tools-patroni` unpacked. Out: a [`Postgres`]; all its processes end when it is dropped. PostgreSQL
 //! refuses to run as root, so under root they run as `nobody`.
 
-use crate::{
-    cluster::Cluster,
-    process,
-    trouble::{Trouble, block_until},
-};
+use crate::{cluster::Cluster, process};
 use rustix::process::{Signal, geteuid};
 use serde_json::{Value, json};
 use sim_pace::Pace;
+use sim_stores::trouble::{Trouble, block_until};
 use std::{
     fs,
     os::unix::{fs::PermissionsExt as _, process::CommandExt as _},

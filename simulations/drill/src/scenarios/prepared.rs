@@ -6,8 +6,8 @@ use crate::{
     process,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::place,
-    trouble::{Trouble, block_until},
 };
+use sim_stores::trouble::{Trouble, block_until};
 use std::{fs, path::PathBuf, time::Duration};
 use tokio::time::{sleep, timeout};
 

@@ -5,11 +5,11 @@ use crate::{
     cluster::Cluster,
     host::{Host, Wipe},
     scenarios::test_cluster::{Loss, TestCluster},
-    trouble::Trouble,
     verdict::connect_patiently,
 };
 use etcd_client::{Txn, TxnOp};
 use serde_json::Value;
+use sim_stores::trouble::Trouble;
 
 /// Values beside the load. They make the full snapshot much larger than what the load adds to it, and larger
 /// than an object that is uploaded from memory.

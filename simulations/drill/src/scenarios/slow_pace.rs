@@ -5,9 +5,8 @@ use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::Status,
-    stores::Client,
-    trouble::Trouble,
 };
+use sim_stores::{stores::Client, trouble::Trouble};
 
 pub(super) const fn shows(attests: bool) -> &'static str {
     if attests {

@@ -15,14 +15,16 @@ use crate::{
     host::Wipe,
     process,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
-    stores::{BUCKET, Client},
-    trouble::Trouble,
     verdict::connect_patiently,
 };
 use agent_ports::local_file::owner_tag;
 use etcd_client::DeleteOptions;
 use rustix::process::Signal;
 use serde_json::Value;
+use sim_stores::{
+    stores::{BUCKET, Client},
+    trouble::Trouble,
+};
 use std::time::Duration;
 
 /// The agents save often, so that a chain grows during the drill. They export rarely, because each export

@@ -1,7 +1,8 @@
 //! A table of drills, each with its name, its options and its steps.
 
 use super::{patroni, test_cluster::TestCluster};
-use crate::{cluster::DrillOptions, report::Report, timeline::Tell, trouble::Trouble};
+use crate::{cluster::DrillOptions, report::Report, timeline::Tell};
+use sim_stores::trouble::Trouble;
 use std::pin::Pin;
 
 type Steps = fn(&mut TestCluster) -> Pin<Box<dyn Future<Output = Result<(), Trouble>> + '_>>;

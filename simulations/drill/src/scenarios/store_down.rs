@@ -4,9 +4,9 @@
 use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
-    trouble::Trouble,
 };
 use sim_pace::lasting;
+use sim_stores::trouble::Trouble;
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
 pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {

@@ -5,9 +5,9 @@ use crate::{
     host::{Host, Wipe},
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::{self, Status},
-    trouble::Trouble,
     verdict,
 };
+use sim_stores::trouble::Trouble;
 
 /// A member was added and never started before the agents were installed. It counts in etcd's quorum, so
 /// the loss of one disk of three destroys the quorum.

@@ -10,10 +10,10 @@ use crate::{
     report::{Lost, Report},
     status::RecoveryProgress,
     timeline::{Tell, Timeline, TimelineEntry},
-    trouble::Trouble,
     verdict::{self, Checks, Hash, LoadContent},
     writer::{Ack, WriteHistory, Writer},
 };
+use sim_stores::trouble::Trouble;
 use std::{
     path::PathBuf,
     time::{Duration, Instant},

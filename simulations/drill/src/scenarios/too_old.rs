@@ -5,9 +5,9 @@ use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status,
-    trouble::Trouble,
 };
 use serde_json::Value;
+use sim_stores::trouble::Trouble;
 
 pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
     let older = test.cluster.hosts[0].env()["REQUORUM_ETCD_DIR"].clone();

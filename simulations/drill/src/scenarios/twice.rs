@@ -8,8 +8,8 @@ use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::{phase_at, place},
-    trouble::Trouble,
 };
+use sim_stores::trouble::Trouble;
 
 /// The phase of the second loss.
 pub(super) const FIRST: &str = "healing";

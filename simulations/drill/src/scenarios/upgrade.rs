@@ -5,9 +5,9 @@ use crate::{
     cluster::Cluster,
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
-    trouble::Trouble,
 };
 use serde_json::Value;
+use sim_stores::trouble::Trouble;
 use std::path::Path;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -7,7 +7,7 @@ use protocol::{
     observation::{Alarm, AlarmKind},
     turn::Outcome,
 };
-use simulations::world::instant_raft;
+use sim_model::world::instant_raft;
 use std::collections::BTreeSet;
 
 impl World {

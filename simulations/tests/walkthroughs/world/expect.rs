@@ -6,7 +6,7 @@ use super::{
     transcript::Line,
 };
 use protocol::{coordinator::Promise, reason::ReasonCode, time::Span};
-use simulations::world::machine::Machine;
+use sim_model::world::machine::Machine;
 
 impl World {
     pub(super) fn expect(&mut self, what: &[&str]) {

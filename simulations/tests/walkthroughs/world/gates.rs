@@ -8,7 +8,7 @@ use protocol::{
     registry::WriteOutcome,
     start::{PeerAnswer, Starter, Table, Verdict},
 };
-use simulations::world::machine::{EtcdProcess, Role};
+use sim_model::world::machine::{EtcdProcess, Role};
 
 impl World {
     /// The kubelet starts the container. `joins`: the manifest has `--initial-cluster-state=existing`. `ran-at-setup`:

@@ -13,7 +13,7 @@ use protocol::{
     version::EtcdVersion,
     vote::StoreAccess,
 };
-use simulations::world::{
+use sim_model::world::{
     instant_raft,
     machine::{Clock, Machine, Volume},
 };

@@ -12,7 +12,7 @@ use protocol::{
     start::Starter,
     turn::Command,
 };
-use simulations::world::{
+use sim_model::world::{
     etcd::{Entry, MemberState, Peer},
     instant_raft,
     machine::{EtcdProcess, Role},

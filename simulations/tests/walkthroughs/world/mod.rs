@@ -40,7 +40,7 @@ use protocol::{
     turn::{DataEffect, DraftEffect, Effect, Event, Explanation, Lane, Outcome, RequestedEffect},
     version::EtcdVersion,
 };
-use simulations::world::{
+use sim_model::world::{
     instant_raft::InstantRaft,
     machine::Machine,
     seats,

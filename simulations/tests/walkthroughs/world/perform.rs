@@ -15,7 +15,7 @@ use protocol::{
     vote::Vote,
     wire,
 };
-use simulations::world::{
+use sim_model::world::{
     etcd::{self, Entry, MemberState, Peer},
     instant_raft,
     stores::{self, Content},

@@ -2,7 +2,7 @@
 
 use super::World;
 use protocol::{cluster::Instance, coordinator::PodSettings, turn::Event};
-use simulations::world::pod_settings;
+use sim_model::world::pod_settings;
 
 impl World {
     pub(super) fn pod_of(&self, machine: usize) -> Option<PodSettings> {

@@ -7,7 +7,7 @@ use protocol::{
     restart::RestartMeans,
     time::Span,
 };
-use simulations::world::seats;
+use sim_model::world::seats;
 use std::{
     env,
     panic::{self, AssertUnwindSafe},

@@ -6,7 +6,7 @@ use protocol::{
     turn::{Failure, FailureKind, Outcome},
     witness,
 };
-use simulations::world::machine::Machine;
+use sim_model::world::machine::Machine;
 
 impl World {
     /// Returns whether the command is one of these.

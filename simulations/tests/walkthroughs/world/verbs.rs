@@ -16,7 +16,7 @@ use protocol::{
     turn::{Command, Event, Explanation, Ticket},
     version::EtcdVersion,
 };
-use simulations::world::{
+use sim_model::world::{
     etcd::Entry,
     instant_raft::{self, InstantRaft},
 };

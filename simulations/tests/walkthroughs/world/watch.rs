@@ -17,7 +17,7 @@ use protocol::{
     turn::{CommandReply, DataEffect, Effect, EtcdEffect, Explanation, MachineEffect, TableEffect},
     wire,
 };
-use simulations::world::etcd::MemberState;
+use sim_model::world::etcd::MemberState;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What was printed or checked last.

@@ -9,9 +9,8 @@ mod servers;
 use crate::cluster::{etcd_dir, program};
 use serde_json::{Value, json};
 use servers::{CONTAINER_TOKEN, CredentialServer, HOUR, SSO_TOKEN, WEB_TOKEN};
-use sim_drill::{
-    cluster::free_ips,
-    host::Host,
+use sim_drill::{cluster::free_ips, host::Host};
+use sim_stores::{
     object_files::Files,
     object_server::{Callers, Credentials, ObjectServer},
     policy::{self, KeyRole, Roles},

@@ -10,12 +10,11 @@ use protocol::{
     cluster::SeatId,
     wire::{Keys, parse_cluster},
 };
-use sim_drill::{
-    host::Host,
+use sim_drill::{host::Host, verdict::all_serve};
+use sim_stores::{
     policy::KeyRole,
     stores::{BUCKET, PREFIX},
     trouble::until,
-    verdict::all_serve,
 };
 
 /// The role of the nodes under the prefix `new`, made on a machine without settings.

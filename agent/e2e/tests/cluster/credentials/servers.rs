@@ -15,7 +15,7 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use s3s::dto::{Timestamp, TimestampFormat};
 use serde_json::json;
-use sim_drill::policy;
+use sim_stores::policy;
 use std::{
     convert::Infallible,
     net::{Ipv4Addr, SocketAddr},

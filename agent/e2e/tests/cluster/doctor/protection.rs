@@ -8,8 +8,11 @@ use agent_aws::{
 use agent_ports::registry::{Registry as _, RowWrite};
 use protocol::registry::Guard;
 use serde_json::{Value, json};
-use sim_drill::{cluster::Cluster, host::Host, status::says, stores::Client};
-use sim_stores::front::{Front, Message};
+use sim_drill::{cluster::Cluster, host::Host, status::says};
+use sim_stores::{
+    front::{Front, Message},
+    stores::Client,
+};
 use std::fs;
 
 /// Two clusters of one process would choose the same addresses.

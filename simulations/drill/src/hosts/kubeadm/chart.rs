@@ -5,11 +5,13 @@ use super::{control_plane::TOKEN, guides::INSTALL_THE_CHART};
 use crate::{
     client_url::ClientUrl,
     hosts::{kubeadm_host::TOOLS, test_cluster::HostCluster},
-    stores::{BUCKET, Client, PREFIX},
-    trouble::Trouble,
     verdict,
 };
 use serde_json::json;
+use sim_stores::{
+    stores::{BUCKET, Client, PREFIX},
+    trouble::Trouble,
+};
 use std::fs;
 
 pub(super) const ON: &str = "etcd1";

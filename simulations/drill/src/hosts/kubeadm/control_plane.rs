@@ -2,8 +2,8 @@
 //! Kubernetes. Hosts are named, because some come and go.
 
 use super::guides::SET_UP;
-use crate::{
-    hosts::{kubeadm_host::TOOLS, node::OWN, test_cluster::HostCluster},
+use crate::hosts::{kubeadm_host::TOOLS, node::OWN, test_cluster::HostCluster};
+use sim_stores::{
     stores::{BUCKET, PREFIX},
     trouble::{Trouble, until},
 };

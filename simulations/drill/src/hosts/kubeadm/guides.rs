@@ -1,7 +1,7 @@
 //! Types the commands of the guides for Kubernetes on a terminal, as they stand on those pages.
 
-use crate::{
-    hosts::test_cluster::HostCluster,
+use crate::hosts::test_cluster::HostCluster;
+use sim_stores::{
     stores::{BUCKET, PREFIX},
     trouble::Trouble,
 };

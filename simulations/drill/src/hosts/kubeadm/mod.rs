@@ -11,9 +11,9 @@ mod setup;
 mod statefulset;
 
 use super::test_cluster::{DWELL, HostCluster};
-use crate::trouble::Trouble;
 use control_plane::{Certificates, ETCD_RUNS, GATE_WAITS};
 use guides::{ALL_ARE_GONE, REMOVE_THE_GATE, SET_UP, TWO_ARE_GONE};
+use sim_stores::trouble::Trouble;
 use std::time::{Duration, Instant};
 
 const ALL: [&str; 3] = ["etcd1", "etcd2", "etcd3"];

@@ -4,7 +4,8 @@ use super::guides::{
     FIND_AN_OVERWRITE, LIST_DELETIONS, REVERT, UNDELETE_A_NAMESPACE, UNDELETE_BY_LABEL,
     UNDELETE_OBJECTS,
 };
-use crate::{hosts::test_cluster::HostCluster, trouble::Trouble};
+use crate::hosts::test_cluster::HostCluster;
+use sim_stores::trouble::Trouble;
 
 const ON: &str = "etcd1";
 const UIDS: &str =

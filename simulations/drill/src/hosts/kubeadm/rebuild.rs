@@ -5,12 +5,12 @@ use super::{
     control_plane::{Certificates, TOKEN},
     guides::{SAVE_BUNDLES, SET_UP, in_language},
 };
-use crate::{
-    hosts::test_cluster::HostCluster,
+use crate::hosts::test_cluster::HostCluster;
+use age::{secrecy::ExposeSecret as _, x25519::Identity};
+use sim_stores::{
     stores::{BUCKET, PREFIX},
     trouble::Trouble,
 };
-use age::{secrecy::ExposeSecret as _, x25519::Identity};
 use std::time::{Duration, Instant};
 
 const WORKER: &str = "etcd4";

@@ -8,7 +8,8 @@ use super::{
     },
     rebuild::IS_SAVED,
 };
-use crate::{hosts::test_cluster::HostCluster, trouble::Trouble};
+use crate::hosts::test_cluster::HostCluster;
+use sim_stores::trouble::Trouble;
 
 const ON: &str = "etcd1";
 const NEW: &str = "etcd2";

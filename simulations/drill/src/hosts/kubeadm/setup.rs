@@ -1,8 +1,8 @@
 //! The steps that show that `requorum setup` does no harm to a control plane of one host.
 
 use super::guides::in_language;
-use crate::{
-    hosts::{node::OWN, test_cluster::HostCluster},
+use crate::hosts::{node::OWN, test_cluster::HostCluster};
+use sim_stores::{
     stores::{BUCKET, PREFIX},
     trouble::Trouble,
 };

@@ -10,6 +10,8 @@ use super::{
 use crate::{
     hosts::test_cluster::{DWELL, HostCluster},
     registers::Registers,
+};
+use sim_stores::{
     stores::{BUCKET, PREFIX},
     trouble::Trouble,
 };

@@ -2,10 +2,9 @@
 
 use crate::{
     hosts::{Hosts, test_cluster::HostCluster},
-    status,
-    trouble::Trouble,
-    verdict,
+    status, verdict,
 };
+use sim_stores::trouble::Trouble;
 use std::time::{Duration, Instant};
 
 impl HostCluster {

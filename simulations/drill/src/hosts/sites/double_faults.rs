@@ -7,9 +7,9 @@ use crate::{
         node::{AGENT, ETCD, OWN},
         test_cluster::HostCluster,
     },
-    trouble::Trouble,
     verdict,
 };
+use sim_stores::trouble::Trouble;
 
 const PHASES: [&str; 7] =
     ["fencing", "committed", "restoring", "starting", "verifying", "open", "healing"];

@@ -9,8 +9,8 @@ use crate::{
         saved,
         test_cluster::{LOAD, Loss, TestCluster},
     },
-    trouble::Trouble,
 };
+use sim_stores::trouble::Trouble;
 use std::path::Path;
 
 const NO_REGULAR_SAVES: (&str, &str) = ("REQUORUM_SNAPSHOT_INTERVAL", "0s");

@@ -1,7 +1,8 @@
 //! Runs an operator's commands on the machines of a drill.
 
-use crate::{host::Host, scenarios::test_cluster::TestCluster, status::says, trouble::Trouble};
+use crate::{host::Host, scenarios::test_cluster::TestCluster, status::says};
 use serde_json::Value;
+use sim_stores::trouble::Trouble;
 
 /// What `requorum COMMAND` prints on stdout.
 pub(super) async fn printed(host: &Host, command: &str) -> Result<String, Trouble> {

@@ -1,7 +1,7 @@
 //! Just enough HTTP for the drills: one request to a server, and a receiver for the webhook.
 
-use crate::trouble::Trouble;
 use serde_json::Value;
+use sim_stores::trouble::Trouble;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},

@@ -8,7 +8,8 @@ mod monitoring;
 mod seeing;
 mod undoing;
 
-use crate::{scenarios::test_cluster::TestCluster, trouble::Trouble};
+use crate::scenarios::test_cluster::TestCluster;
+use sim_stores::trouble::Trouble;
 
 /// What the operator does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

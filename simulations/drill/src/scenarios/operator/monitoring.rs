@@ -8,9 +8,9 @@ use super::{
 use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
-    trouble::Trouble,
 };
 use serde_json::{Value, json};
+use sim_stores::trouble::Trouble;
 use std::{collections::BTreeSet, fs, process::Stdio};
 use tokio::process::{Child, Command};
 

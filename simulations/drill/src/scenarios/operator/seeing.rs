@@ -7,9 +7,9 @@ use super::{
 use crate::{
     host::Wipe,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
-    trouble::Trouble,
 };
 use serde_json::Value;
+use sim_stores::trouble::Trouble;
 
 pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
     let receiver = SlowReceiver::start().await?;

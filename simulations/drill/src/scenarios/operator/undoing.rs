@@ -9,11 +9,10 @@ use crate::{
         saved,
         test_cluster::{LOAD, Loss, TestCluster},
     },
-    stores::Client,
-    trouble::Trouble,
     verdict,
 };
 use rustix::process::Signal;
+use sim_stores::{stores::Client, trouble::Trouble};
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
 pub(super) async fn after_rollback(test: &mut TestCluster) -> Result<(), Trouble> {

@@ -1,17 +1,14 @@
 //! Damages snapshots, and remembers which ones can still be restored.
 
 use super::loss::Extent;
-use crate::{
-    scenarios::damage::{ClusterBucket, Damage},
-    stores::Stores,
-    trouble::Trouble,
-};
+use crate::scenarios::damage::{ClusterBucket, Damage};
 use protocol::{
     divergence::DIVERGED,
     manifest::{Manifest, SnapshotTrigger},
     plan::Plan,
     wire::parse_plan,
 };
+use sim_stores::{stores::Stores, trouble::Trouble};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Backups {

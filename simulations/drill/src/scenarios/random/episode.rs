@@ -12,10 +12,10 @@ use crate::{
     host::{Host, Wipe},
     peer_link::PeerLink,
     status::Status,
-    trouble::Trouble,
     verdict::{self, Checks, LoadContent},
     writer::{Ack, key},
 };
+use sim_stores::trouble::Trouble;
 use std::{
     collections::BTreeSet,
     fs,

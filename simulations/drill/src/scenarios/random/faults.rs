@@ -5,9 +5,10 @@ use super::{
     script::{Injection, Timed},
     state::{Outage, Round},
 };
-use crate::{host::Wipe, process, scenarios::damage::Damage, trouble::Trouble};
+use crate::{host::Wipe, process, scenarios::damage::Damage};
 use protocol::lock::LockKind;
 use s3s::S3ErrorCode;
+use sim_stores::trouble::Trouble;
 use std::time::Instant;
 
 impl Round {

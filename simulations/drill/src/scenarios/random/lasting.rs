@@ -4,8 +4,8 @@ use super::{
     protection::{Exposed, tools},
     state::Round,
 };
-use crate::{host::Host, peer_link::PeerLink, trouble::Trouble};
-use sim_stores::front::Message;
+use crate::{host::Host, peer_link::PeerLink};
+use sim_stores::{front::Message, trouble::Trouble};
 use std::{fs, io, os::unix::fs::PermissionsExt as _, path::Path};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,12 +8,11 @@ use super::{
 };
 use crate::{
     host::{Host, Wipe},
-    process,
-    trouble::Trouble,
-    verdict,
+    process, verdict,
     writer::{PREFIX, connect},
 };
 use etcd_client::GetOptions;
+use sim_stores::trouble::Trouble;
 use std::{collections::BTreeMap, path::PathBuf, time::Instant};
 
 /// The least number of writes that a history has for itself.

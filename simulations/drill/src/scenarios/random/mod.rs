@@ -20,8 +20,8 @@ use self::{backups::Backups, episode::Player, script::Script, state::Round, stat
 use crate::{
     cluster::{Cluster, DrillOptions},
     timeline::{Tell, TimelineEntry},
-    trouble::Trouble,
 };
+use sim_stores::trouble::Trouble;
 use std::{collections::BTreeMap, fmt, fs, io, path::Path};
 
 /// The results of all rounds so far.

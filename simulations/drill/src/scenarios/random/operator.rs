@@ -5,9 +5,9 @@ use super::{
     histories::History,
     state::{Outage, Round},
 };
-use crate::trouble::Trouble;
 use serde::Deserialize;
 use serde_json::Value;
+use sim_stores::trouble::Trouble;
 use std::{collections::BTreeMap, time::Instant};
 
 /// An entry of `overview.actions`.

@@ -1,12 +1,12 @@
 //! Harms the backups or a node's means to restore them, for the last episode of a round (S30).
 
 use super::{script::Harm, state::Round};
-use crate::{
-    cluster::{IDENTITY_FILE, RECIPIENTS},
+use crate::cluster::{IDENTITY_FILE, RECIPIENTS};
+use age::{secrecy::ExposeSecret as _, x25519::Identity};
+use sim_stores::{
+    front::{Front, Message},
     trouble::Trouble,
 };
-use age::{secrecy::ExposeSecret as _, x25519::Identity};
-use sim_stores::front::{Front, Message};
 use std::{
     fs, io,
     os::unix::fs::{PermissionsExt as _, symlink},

@@ -11,10 +11,10 @@ use crate::{
     peer_link::PeerLink,
     status::{self, Status},
     timeline::{Tell, TimelineEntry},
-    trouble::Trouble,
     writer::{Writer, connect},
 };
 use futures::future::join_all;
+use sim_stores::trouble::Trouble;
 use std::{
     collections::{BTreeMap, BTreeSet},
     process::Output,

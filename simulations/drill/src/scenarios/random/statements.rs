@@ -8,13 +8,14 @@ use super::{
     script::Script,
     state::{Outage, Round},
 };
-use crate::{host::Wipe, trouble::Trouble};
+use crate::host::Wipe;
 use fastrand::Rng;
 use futures::future::join_all;
 use protocol::{checks::READY_TIMEOUT, time::Span};
 use serde::Deserialize as _;
 use serde_json::Value;
 use sim_pace::lasting;
+use sim_stores::trouble::Trouble;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::time::{sleep, timeout};
 
