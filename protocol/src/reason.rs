@@ -37,7 +37,7 @@ impl Reason {
     }
 
     /// The refusal of a command that names an unknown seat. Older commands recognize it by its text.
-    pub fn unknown_seat(name: &str) -> Self {
+    pub(crate) fn unknown_seat(name: &str) -> Self {
         let text =
             format!("this cluster has no seat named {name}; `requorum status` lists the names");
         Self::new(ReasonCode::NoSeat, text)
@@ -186,7 +186,7 @@ pub enum ReasonCode {
 
 /// Who resolves the condition that a reason describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EndedBy {
+pub(crate) enum EndedBy {
     /// It is information; nothing waits for it.
     Nobody,
     /// The agents.
@@ -199,7 +199,7 @@ pub enum EndedBy {
 
 /// The command that `status` suggests for a reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Remedy {
+pub(crate) enum Remedy {
     /// `coordinator/advice` derives it from the records and votes.
     FromRecords,
     /// Run this command on the node that reports the reason.
@@ -210,7 +210,7 @@ pub enum Remedy {
 
 impl ReasonCode {
     /// Who resolves the condition. There is no default, so a new code does not compile until it is listed here.
-    pub const fn ended_by(self) -> EndedBy {
+    pub(crate) const fn ended_by(self) -> EndedBy {
         match self {
             Self::ApprovalNeeded
             | Self::DoubtfulSnapshot

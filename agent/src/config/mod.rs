@@ -35,7 +35,7 @@ pub(crate) use agent_host::{
     pod::{api_server::ApiServer, static_pod::StaticPod},
     systemd::unit::EtcdUnit,
 };
-use agent_host::{etcd::flags::DISCOVERY, pod::files::GateFiles};
+use agent_host::{etcd::config::flags::DISCOVERY, pod::files::GateFiles};
 use agent_ports::store_url::{Scheme, StoreUrl};
 use agent_runtime::exit::{Code, Problem, SettingError};
 pub(crate) use at_start::SettingsAtStart;

@@ -7,7 +7,7 @@ use crate::{
 };
 use agent_aws::webhook::HttpWebhook;
 use agent_host::{
-    etcd::expiry::PemFiles,
+    etcd::tls::expiry::PemFiles,
     pod::{answers, files::GateFiles},
     process::{pruner::PruneCommand, rehearser::RehearseCommand},
     systemd::notify::Notify,

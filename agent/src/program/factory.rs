@@ -8,7 +8,9 @@ use crate::{
 use agent_aws::{clock::BootClock, kubernetes};
 use agent_host::{
     disk::{self, Disk, cluster_copy::ClusterCopyFile},
-    etcd::{client::EtcdClient, etcdutl::Etcdutl, old_members::OldMemberDirs, peer},
+    etcd::{
+        client::EtcdClient, tls::peer, tools::etcdutl::Etcdutl, tools::old_members::OldMemberDirs,
+    },
 };
 use agent_ports::{
     clock::Clock,

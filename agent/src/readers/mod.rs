@@ -8,7 +8,7 @@ use crate::config::cluster_yaml;
 use agent_aws::aws::ec2_answers;
 use agent_host::{
     env_file,
-    etcd::client::{pages::Pages, trailer::TrailerCheck},
+    etcd::db::{pages::Pages, trailer::TrailerCheck},
     wal::log,
 };
 use protocol::{

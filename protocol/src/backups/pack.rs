@@ -36,7 +36,7 @@ pub const INDEX_MAX: u64 = 16 << 20;
 pub const RUNS_MAX: usize = 400_000;
 /// The stored packs of a chain may take at most the size of its full file divided by this. So a restore reads
 /// at most one and a half times the size of the file.
-pub const BASE_SHARE: u64 = 2;
+pub(crate) const BASE_SHARE: u64 = 2;
 
 /// The most bytes of one range in the index: two numbers of 16 digits, two brackets, two commas.
 const RUN_BYTES_MAX: u64 = 36;
@@ -267,7 +267,7 @@ pub struct ExtendedChain<'a> {
 
 /// Whether a snapshot of a database of this size may extend the chain. If the database is smaller than
 /// before, it was defragmented, and all blocks have moved. If it grew, all of the growth is new blocks.
-pub const fn can_extend(chain: &ExtendedChain<'_>, database: u64) -> bool {
+pub(crate) const fn can_extend(chain: &ExtendedChain<'_>, database: u64) -> bool {
     let grown = database.saturating_sub(chain.database);
     !chain.outgrown && database >= chain.database && !needs_full_snapshot(&chain.grown, grown, 0)
 }

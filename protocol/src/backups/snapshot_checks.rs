@@ -216,7 +216,7 @@ const fn may_be_behind(reason: SnapshotTrigger) -> bool {
 
 /// What a restore is about to bring back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RestoredState {
+pub(crate) struct RestoredState {
     /// The incarnation whose state it is.
     pub inc: u64,
     /// The revision there.
@@ -227,7 +227,7 @@ pub struct RestoredState {
 
 impl RestoredState {
     /// The state that a snapshot holds.
-    pub fn of(chosen: &Manifest) -> Self {
+    pub(crate) fn of(chosen: &Manifest) -> Self {
         let is_salvage = may_be_behind(chosen.reason) && chosen.reason != SnapshotTrigger::Adopted;
         Self { inc: chosen.inc, revision: chosen.revision, is_salvage }
     }
@@ -238,7 +238,7 @@ impl RestoredState {
 /// A newer one counts, because a restore without it may lose acknowledged writes, and a restore of it may bring back a
 /// mistake. For a salvage, snapshots count too whose data differed from other members' or was corrupt, because the
 /// salvage has the same data.
-pub fn doubtful_alternatives<'a>(
+pub(crate) fn doubtful_alternatives<'a>(
     restored: RestoredState,
     catalogue: &'a [Manifest],
     adopted: &[Adoption],

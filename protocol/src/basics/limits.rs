@@ -8,7 +8,7 @@ use crate::time::Span;
 pub const SLOTS_MAX: usize = 9;
 /// After this many aborted attempts in a row, the backoff doubles only once more, and no attempt is aborted only
 /// because a member's data came back (liveness property L8).
-pub const ABORTS_PER_WINDOW: u32 = 3;
+pub(crate) const ABORTS_PER_WINDOW: u32 = 3;
 /// The least `--bump-revision` of a restore, which is also the customary value.
 pub const BUMP_MIN: u64 = 1_000_000_000;
 /// The highest revision that is accepted from a vote. Votes may be wrong (S21). etcd counts revisions in int64, and
@@ -18,42 +18,42 @@ pub const REVISION_MAX: u64 = 1 << 62;
 ///
 /// It is far above [`REVISION_MAX`], because a vote with that revision makes the next restore bump all revisions beyond
 /// it.
-pub const REVISION_END: u64 = i64::MAX as u64 - 2 * BUMP_MIN;
+pub(crate) const REVISION_END: u64 = i64::MAX as u64 - 2 * BUMP_MIN;
 /// How many copies of a member's data etcd must refuse before the data counts as lost
 /// (`docs/protocol/fences.md#when-data-counts-as-lost`) or as impossible to save.
-pub const REFUSALS: u32 = 3;
+pub(crate) const REFUSALS: u32 = 3;
 /// How many terms of a log a fence record contains at most, the newest ones.
 ///
 /// A snapshot is compared with the log at the snapshot's last index. That entry is rarely more than a few minutes, and
 /// thus a few elections, old.
 pub const LOG_TERMS_MAX: usize = 64;
 /// How many times in a row a leader may fail before it lets another agent lead.
-pub const FAILURES_OF_A_LEADER: u32 = 5;
+pub(crate) const FAILURES_OF_A_LEADER: u32 = 5;
 /// The number of periods without a renewal after which another agent takes over as saver. The saver may have missed one
 /// period, and a save may take longer than a period.
-pub const TURNS_MISSED: u64 = 3;
+pub(crate) const TURNS_MISSED: u64 = 3;
 /// At the slow pace, with the lock table in the bucket, a saver renews its claim for so many saves at once. A write
 /// costs eight times as much there as in DynamoDB.
-pub const SAVES_PER_CLAIM: u64 = 5;
+pub(crate) const SAVES_PER_CLAIM: u64 = 5;
 /// The maximum number of tries to salvage a running member while one quorum loss is being confirmed. A try fails if
 /// etcd is still writing.
-pub const EARLY_SALVAGES: u32 = 3;
+pub(crate) const EARLY_SALVAGES: u32 = 3;
 /// The minimum ratio of the save period to a save's duration. If streaming the file takes longer than a third of the
 /// period, saves become rarer, because a stream keeps one core of etcd's machine busy.
-pub const SAVE_SHARE: u64 = 3;
+pub(crate) const SAVE_SHARE: u64 = 3;
 /// A saver misses no period while it saves a database at this speed.
 pub(crate) const SAVE_TIME_PER_GB: Span = Span::seconds(60);
 /// Up to this size of the database, every snapshot records HashKV. etcd blocks writes while it hashes: 0.6 s for each
 /// GB.
 pub const HASHED_ALWAYS: u64 = 64 << 20;
 /// The longest period between two periodic saves, however long a save takes. One long save may be an outlier.
-pub const SAVE_PERIOD_MAX: Span = Span::seconds(1800);
+pub(crate) const SAVE_PERIOD_MAX: Span = Span::seconds(1800);
 /// The longest reason that is kept with an adoption of a snapshot, in bytes.
 pub const BECAUSE_MAX: usize = 1024;
 /// How much of etcd's last error a vote quotes, in bytes.
-pub const ETCD_ERROR_MAX: usize = 400;
+pub(crate) const ETCD_ERROR_MAX: usize = 400;
 /// How many adoptions of snapshots are kept at most. With their reasons they take a tenth of a DynamoDB item.
-pub const ADOPTED_MAX: usize = 32;
+pub(crate) const ADOPTED_MAX: usize = 32;
 /// How many manifests of an incarnation are read at least, the newest ones by name. Manifests that votes or
 /// records name are read as well.
 pub const MANIFESTS_READ: usize = 32;
@@ -64,7 +64,7 @@ pub const MANIFESTS_SOUND: usize = 8;
 /// doubtful snapshots of one night, one a minute, are all read.
 pub const MANIFESTS_USELESS: usize = 512;
 /// How many older snapshots a plan lists at most, in case its own can't be read.
-pub const FALLBACKS_MAX: usize = 4;
+pub(crate) const FALLBACKS_MAX: usize = 4;
 
 /// The most packs of a chain: four hours with one snapshot a minute. This limits the requests that a restore
 /// needs, and stops a restore if damaged packs refer to each other in a circle.
@@ -88,9 +88,9 @@ pub const PLAN_BYTES: usize = 1 << 20;
 
 /// How long a machine must have been on record before its absence from the cloud's API counts as evidence
 /// (`docs/protocol/fences.md#cloud-evidence`).
-pub const UNLISTED_AFTER: Span = Span::seconds(3600);
+pub(crate) const UNLISTED_AFTER: Span = Span::seconds(3600);
 /// How long every answer of the cloud's API must have omitted the machine.
-pub const UNLISTED_FOR: Span = Span::seconds(300);
+pub(crate) const UNLISTED_FOR: Span = Span::seconds(300);
 
 /// How long an operator's command waits until the coordinator has read enough to decide about it.
 ///
@@ -231,7 +231,7 @@ impl Timers {
     }
 
     /// How often an agent exchanges votes while an early attempt may be waiting for them.
-    pub fn hurried_vote(&self) -> Span {
+    pub(crate) fn hurried_vote(&self) -> Span {
         self.poll.half().max(self.hurry)
     }
 
@@ -246,7 +246,7 @@ impl Timers {
     }
 
     /// The longest poll interval of the lock table that still lets agents return to the fast pace within `confirm`.
-    pub fn longest_slow_poll(&self) -> Span {
+    pub(crate) fn longest_slow_poll(&self) -> Span {
         let left = self.confirm.0.saturating_sub((self.vote.times(2) + self.poll).0);
         self.slow_poll.min(Span(left)).max(self.poll)
     }
@@ -257,7 +257,7 @@ impl Timers {
     }
 
     /// After this time without a new vote, an agent at the slow pace is late.
-    pub fn slow_vote_late(&self) -> Span {
+    pub(crate) fn slow_vote_late(&self) -> Span {
         self.slow_vote + self.vote.times(3)
     }
 

@@ -88,7 +88,7 @@ pub fn gate(
 ///
 /// A fenced machine that has lost its files looks like one that no agent has run on. `ran_at_setup` tells them apart:
 /// the state directory was created while etcd ran here, so it would hold the marker of any later fence.
-pub fn gate_in_pod(
+pub(crate) fn gate_in_pod(
     me: &Instance,
     data: &MemberData,
     state: &PersistentState,
@@ -121,7 +121,11 @@ pub fn gate_alone(me: &Instance, data: &MemberData, state: &PersistentState) -> 
 
 /// Answers `Pending` if etcd would found a cluster, as kubeadm's flags do on an empty data dir. `joins`: the flags say
 /// `initial-cluster-state=existing`.
-pub fn unless_founding(decision: StartDecision, joins: bool, data: &MemberData) -> StartDecision {
+pub(crate) fn unless_founding(
+    decision: StartDecision,
+    joins: bool,
+    data: &MemberData,
+) -> StartDecision {
     match (&decision, &data.log) {
         (StartDecision::Start(_) | StartDecision::Unknown(_), LogState::Missing)
             if !joins || data.occupied =>
@@ -177,7 +181,7 @@ pub fn unless_outdated(
 /// No fence covers such a member, and the quorum may depend on it. `joins`: etcd's settings say
 /// `initial-cluster-state=existing`, so an empty data dir founds no cluster. Such a start must also pass
 /// [`empty_member`].
-pub fn unless_added_by_hand(
+pub(crate) fn unless_added_by_hand(
     decision: StartDecision,
     (node, joins): (&Seat, bool),
     data: &MemberData,
@@ -215,7 +219,11 @@ pub fn unless_added_by_hand(
 
 /// Resets the recorded progress before the first start of a member that was restored by hand with its old ids. Its log
 /// starts over, and would otherwise count as an older copy after the next stop.
-pub fn forget_progress(seat_id: SeatId, before: &SeatRecord, data: &MemberData) -> Option<Change> {
+pub(crate) fn forget_progress(
+    seat_id: SeatId,
+    before: &SeatRecord,
+    data: &MemberData,
+) -> Option<Change> {
     let ran = before.ran.as_ref()?;
     let holds_it = data.log.owner().is_some_and(|(_, member_id)| member_id == ran.member_id);
     let reached = before.reached.filter(|reached| reached.member_id == ran.member_id)?;

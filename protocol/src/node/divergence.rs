@@ -34,7 +34,10 @@ pub(crate) fn named_node(source: &str) -> Option<&str> {
 }
 
 /// Turns `Start` into `Pending` if etcd has run in another directory. The data directory may then hold an older history.
-pub fn unless_elsewhere(decision: StartDecision, other: Option<&OtherDataDir>) -> StartDecision {
+pub(crate) fn unless_elsewhere(
+    decision: StartDecision,
+    other: Option<&OtherDataDir>,
+) -> StartDecision {
     match (decision, other) {
         (StartDecision::Start(_), Some(OtherDataDir { path, .. })) => {
             StartDecision::Pending(format!(
@@ -382,7 +385,7 @@ impl<'a> SeatHistory<'a> {
     }
 
     /// The seats whose members the gate asks before it lets diverged data start.
-    pub fn other_seats(&self) -> impl Iterator<Item = &'a Seat> {
+    pub(crate) fn other_seats(&self) -> impl Iterator<Item = &'a Seat> {
         self.ctrl
             .seats
             .iter()
@@ -421,7 +424,7 @@ impl<'a> SeatHistory<'a> {
 
     /// Turns `Start` into `Pending` if diverged data would run beside the recorded cluster. `answers`: the statuses of
     /// [`Self::other_seats`].
-    pub fn unless_beside_cluster(
+    pub(crate) fn unless_beside_cluster(
         &self,
         decision: StartDecision,
         diverged: &Diverged,

@@ -553,7 +553,7 @@ pub struct MemberProgress {
 impl MemberHost {
     /// The highest incarnation that this record proves to be committed. While etcd is adopted, its members
     /// are recorded with incarnation 1 before that is committed, so incarnation 1 proves nothing.
-    pub const fn shows_committed(&self) -> u64 {
+    pub(crate) const fn shows_committed(&self) -> u64 {
         if self.inc == 1 { 0 } else { self.inc }
     }
 }

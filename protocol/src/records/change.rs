@@ -124,7 +124,7 @@ fn lease_change(name: &'static str, ctrl: &ClusterRecord, guard: Guard, lease: L
 }
 
 /// Begins the next attempt.
-pub fn start_fencing(ctrl: &ClusterRecord) -> Change {
+pub(crate) fn start_fencing(ctrl: &ClusterRecord) -> Change {
     let attempt = ctrl.attempt + 1;
     let resume = if ctrl.phase == Phase::Aborted { ctrl.resume } else { Some(ctrl.phase) };
     let request = ctrl
@@ -196,7 +196,7 @@ fn salvage_as_seen(ctrl: &ClusterRecord, record: &SeatRecord) -> Guard {
 }
 
 /// Commits the first incarnation of a new cluster. There is nothing to fence.
-pub fn commit_first(ctrl: &ClusterRecord, plan: &Plan, plan_ref: &ObjectRef) -> Change {
+pub(crate) fn commit_first(ctrl: &ClusterRecord, plan: &Plan, plan_ref: &ObjectRef) -> Change {
     let mut change = by_leader(
         "first commit",
         ctrl,
@@ -350,7 +350,7 @@ pub fn operation(ctrl: &ClusterRecord, after: ClusterRecord) -> Change {
 }
 
 /// Claims or renews the saver role, unless another agent has written the saver's record since it was read.
-pub fn save_turn(before: Option<&Saver>, after: Saver) -> Change {
+pub(crate) fn save_turn(before: Option<&Saver>, after: Saver) -> Change {
     let guard = match before {
         None => Guard::Absent("rvn"),
         Some(saver) => text("rvn", &saver.rvn),
@@ -408,7 +408,7 @@ pub fn pace(ctrl: &ClusterRecord, pace: AgentPace) -> Change {
 }
 
 /// Adds a seat. No agent may have claimed its number.
-pub fn add_seat(ctrl: &ClusterRecord, after: ClusterRecord, seat_id: SeatId) -> Change {
+pub(crate) fn add_seat(ctrl: &ClusterRecord, after: ClusterRecord, seat_id: SeatId) -> Change {
     let checks = vec![(Row::Seat(seat_id), Guard::Absent("owner"))];
     Change { name: "add seat", checks, ..operator_command(ctrl, after) }
 }
@@ -422,7 +422,7 @@ pub(crate) fn hand_over(ctrl: &ClusterRecord, seat: Seat, machine: &Instance) ->
 
 /// Writes the restore request that an operator's start of etcd triggers. It is applied only if each of these seats is
 /// still stopped by an operator, in the same boot of its machine.
-pub fn restore_by_stops(
+pub(crate) fn restore_by_stops(
     ctrl: &ClusterRecord,
     after: ClusterRecord,
     stops: &[(SeatId, &OperatorStop)],

@@ -15,7 +15,7 @@ use alloc::string::String;
 
 /// What this agent has read of the lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct LeaseWatch {
+pub(crate) struct LeaseWatch {
     seen: Option<Seen>,
     held: Option<(u64, Moment)>,
 }
@@ -29,7 +29,7 @@ struct Seen {
 
 impl LeaseWatch {
     /// Adds one read of the cluster record, answered at this moment.
-    pub fn record(&mut self, answered: Moment, lease: Option<&Lease>, timers: &Timers) {
+    pub(crate) fn record(&mut self, answered: Moment, lease: Option<&Lease>, timers: &Timers) {
         let rvn = lease.map(|lease| lease.rvn.clone());
         // A lease that has expired stays so until it is renewed. At the slow pace each read follows a gap.
         let has_expired = |seen: &Seen| {
@@ -46,7 +46,7 @@ impl LeaseWatch {
 
     /// Records that a write of the lease by this agent was applied. The lease counts from the moment when the
     /// write was sent.
-    pub fn won(&mut self, asked: Moment, epoch: u64) {
+    pub(crate) fn won(&mut self, asked: Moment, epoch: u64) {
         self.held = Some((epoch, asked));
     }
 
@@ -57,12 +57,12 @@ impl LeaseWatch {
     }
 
     /// How long the `rvn` has been the same, without a gap in reading.
-    pub fn unchanged_for(&self, now: Moment) -> Span {
+    pub(crate) fn unchanged_for(&self, now: Moment) -> Span {
         self.seen.as_ref().map_or(Span(0), |seen| now.since(seen.since))
     }
 
     /// Whether this agent may take the lease.
-    pub fn may_take(&self, now: Moment, ctrl: &ClusterRecord, timers: &Timers) -> bool {
+    pub(crate) fn may_take(&self, now: Moment, ctrl: &ClusterRecord, timers: &Timers) -> bool {
         match (&ctrl.lease, &self.seen) {
             (None, _) => true,
             (Some(lease), _) if lease.released => true,
@@ -75,7 +75,7 @@ impl LeaseWatch {
     }
 
     /// The lease, if this agent holds it and renewed it recently enough to act on it.
-    pub fn held<'a>(
+    pub(crate) fn held<'a>(
         &self,
         now: Moment,
         ctrl: &'a ClusterRecord,
@@ -89,7 +89,7 @@ impl LeaseWatch {
 
     /// The lease, if this agent holds it and should renew it now. It may renew even a lease that it no longer
     /// acts on: if another agent took it, the write's condition fails.
-    pub fn to_renew<'a>(
+    pub(crate) fn to_renew<'a>(
         &self,
         now: Moment,
         ctrl: &'a ClusterRecord,

@@ -21,7 +21,7 @@ use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
 /// The last vote of each seat that this agent read, and how long it has been unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct ReceivedVotes {
+pub(crate) struct ReceivedVotes {
     /// Indexed by the number of the seat.
     received: [Option<ReceivedVote>; SLOTS_MAX],
     read_at: Option<Moment>,
@@ -85,12 +85,12 @@ pub enum QuorumState {
 
 impl ReceivedVotes {
     /// Adds the votes of one successful read that began at `asked`.
-    pub fn record(&mut self, asked: Moment, votes: &[Arc<Vote>], timers: &Timers) {
+    pub(crate) fn record(&mut self, asked: Moment, votes: &[Arc<Vote>], timers: &Timers) {
         self.record_partial(asked, votes, &[], timers);
     }
 
     /// As [`Self::record`], if the store did not deliver the votes of the seats `failed` (T5).
-    pub fn record_partial(
+    pub(crate) fn record_partial(
         &mut self,
         asked: Moment,
         votes: &[Arc<Vote>],
@@ -130,7 +130,7 @@ impl ReceivedVotes {
     }
 
     /// Applies a change of the recorded pace, read at `now` (T4).
-    pub fn change_pace(&mut self, now: Moment, pace: AgentPace) {
+    pub(crate) fn change_pace(&mut self, now: Moment, pace: AgentPace) {
         self.may_be_slow = pace != AgentPace::Fast && !mutant::is(Mutant::SlowIsSilent);
         self.woken = match pace {
             _ if mutant::is(Mutant::SlowIsSilent) => Moment(0),
@@ -142,7 +142,7 @@ impl ReceivedVotes {
 
     /// The last vote of `seat_id` if its agent was ready for the slow pace (`Vote::calm`), and when that vote was first
     /// read.
-    pub fn calm(&self, seat_id: SeatId) -> Option<(&Vote, Moment)> {
+    pub(crate) fn calm(&self, seat_id: SeatId) -> Option<(&Vote, Moment)> {
         let received = self.received(seat_id).filter(|received| received.vote.calm.is_some())?;
         Some((&received.vote, received.advanced_at))
     }
@@ -217,7 +217,7 @@ impl ReceivedVotes {
     }
 
     /// The vote of `seat_id`, if it is fresh at `now` (T1).
-    pub fn fresh(&self, seat_id: SeatId, now: Moment, timers: &Timers) -> Option<&Vote> {
+    pub(crate) fn fresh(&self, seat_id: SeatId, now: Moment, timers: &Timers) -> Option<&Vote> {
         self.received(seat_id)
             .filter(|received| received.is_fresh(now, timers))
             .map(|received| &*received.vote)
@@ -234,7 +234,7 @@ impl ReceivedVotes {
     }
 
     /// The last vote of `seat_id`, however old.
-    pub fn last(&self, seat_id: SeatId) -> Option<&Vote> {
+    pub(crate) fn last(&self, seat_id: SeatId) -> Option<&Vote> {
         self.received(seat_id).map(|received| &*received.vote)
     }
 
@@ -242,7 +242,7 @@ impl ReceivedVotes {
     /// (`docs/protocol/fences.md#who-may-write-a-fence`). The time ends at the last read, because a newer vote may
     /// exist that was not read yet. If the seat never voted, the time begins with the first read.
     /// It is zero if the last read of this vote failed (T5).
-    pub fn unchanged_for(&self, seat_id: SeatId) -> Span {
+    pub(crate) fn unchanged_for(&self, seat_id: SeatId) -> Span {
         let is_current =
             |(_, last): &(Moment, Moment)| Some(*last) == self.read_at && !self.may_be_slow;
         let Some((first, last)) = self.reads_of(seat_id).filter(is_current) else { return Span(0) };
@@ -261,7 +261,7 @@ impl ReceivedVotes {
     }
 
     /// When the store last delivered the vote of `seat_id`, or answered that there is none.
-    pub fn seat_read_at(&self, seat_id: SeatId) -> Option<Moment> {
+    pub(crate) fn seat_read_at(&self, seat_id: SeatId) -> Option<Moment> {
         self.reads_of(seat_id).map(|(_, last)| last)
     }
 
@@ -279,7 +279,7 @@ impl ReceivedVotes {
     }
 
     /// How long ago the sequence number of the seat's vote last increased.
-    pub fn age(&self, seat_id: SeatId, now: Moment) -> Option<Span> {
+    pub(crate) fn age(&self, seat_id: SeatId, now: Moment) -> Option<Span> {
         self.received(seat_id)
             .filter(|received| received.advanced || self.may_be_slow)
             .map(|received| now.since(received.advanced_at))
@@ -287,19 +287,29 @@ impl ReceivedVotes {
 
     /// Since when all votes of `seat_id` have been failures; `None` if they are not, or if the last one is not
     /// fresh.
-    pub fn failing_since(&self, seat_id: SeatId, now: Moment, timers: &Timers) -> Option<Moment> {
+    pub(crate) fn failing_since(
+        &self,
+        seat_id: SeatId,
+        now: Moment,
+        timers: &Timers,
+    ) -> Option<Moment> {
         self.received(seat_id).filter(|received| received.is_fresh(now, timers))?.failing_since
     }
 
     /// Since when the member of `seat_id` has been stopped, without any other vote in between; `None` if it is
     /// not, or if the last vote is not fresh.
-    pub fn stopped_since(&self, seat_id: SeatId, now: Moment, timers: &Timers) -> Option<Moment> {
+    pub(crate) fn stopped_since(
+        &self,
+        seat_id: SeatId,
+        now: Moment,
+        timers: &Timers,
+    ) -> Option<Moment> {
         let received = self.received(seat_id).filter(|received| received.is_fresh(now, timers))?;
         received.failing_since.and(received.stopped_since)
     }
 
     /// Whether the learner of `seat_id` is behind `index` and has applied nothing within the last `timers.lin`.
-    pub fn learner_stalls(
+    pub(crate) fn learner_stalls(
         &self,
         seat_id: SeatId,
         index: u64,
@@ -313,7 +323,7 @@ impl ReceivedVotes {
     }
 
     /// Whether a fresh vote proves a quorum of incarnation `inc` (T3).
-    pub fn veto(&self, inc: u64, now: Moment, timers: &Timers) -> bool {
+    pub(crate) fn veto(&self, inc: u64, now: Moment, timers: &Timers) -> bool {
         self.received
             .iter()
             .flatten()
@@ -323,7 +333,7 @@ impl ReceivedVotes {
     }
 
     /// Whether a process other than `me` has a fresh vote for `seat_id`.
-    pub fn another_agent_votes(
+    pub(crate) fn another_agent_votes(
         &self,
         seat_id: SeatId,
         me: &Nonce,
@@ -335,17 +345,17 @@ impl ReceivedVotes {
 
     /// The highest revision in any vote. Clients may have seen this one, or a higher one. A revision above
     /// [`REVISION_MAX`] is ignored.
-    pub const fn highest_revision(&self) -> u64 {
+    pub(crate) const fn highest_revision(&self) -> u64 {
         self.highest
     }
 
     /// When votes were last read; `None`: never.
-    pub const fn read_at(&self) -> Option<Moment> {
+    pub(crate) const fn read_at(&self) -> Option<Moment> {
         self.read_at
     }
 
     /// Whether any process other than `me` has voted since the last gap in reading.
-    pub fn has_votes_of_others(&self, me: &Nonce) -> bool {
+    pub(crate) fn has_votes_of_others(&self, me: &Nonce) -> bool {
         self.received
             .iter()
             .flatten()
@@ -353,7 +363,7 @@ impl ReceivedVotes {
     }
 
     /// The manifest keys that the votes name.
-    pub fn manifests(&self) -> Vec<alloc::string::String> {
+    pub(crate) fn manifests(&self) -> Vec<alloc::string::String> {
         self.received
             .iter()
             .flatten()
@@ -364,7 +374,7 @@ impl ReceivedVotes {
     /// The members that count as failed. Their votes reported failures for the whole confirmation time, or
     /// their machine is attested to be gone. The time begins when the incarnation was opened to clients
     /// (`served`) at the earliest, because before that members wait for each other.
-    pub fn failed(
+    pub(crate) fn failed(
         &self,
         ctrl: &ClusterRecord,
         records: &Records,
@@ -388,7 +398,7 @@ impl ReceivedVotes {
 
     /// Whether there is a quorum. If fewer members failed than must be fenced for a restore, the answer is
     /// `Pending`, and no etcd is stopped.
-    pub fn quorum_state(
+    pub(crate) fn quorum_state(
         &self,
         ctrl: &ClusterRecord,
         records: &Records,

@@ -328,7 +328,7 @@ impl SeatRecord {
 
     /// Where `machine` keeps the seat's member, as the seat's last owner recorded it. If another machine
     /// takes the seat, it has the member at the same place.
-    pub fn location_on(&self, machine: &Instance) -> Option<&MemberLocation> {
+    pub(crate) fn location_on(&self, machine: &Instance) -> Option<&MemberLocation> {
         let owner = self.owner.as_ref()?;
         let ran = self.ran.as_ref().is_some_and(|ran| ran.instance == *machine);
         owner.location.as_ref().filter(|_| ran || owner.instance == *machine)
@@ -508,7 +508,7 @@ impl ClusterRecord {
     }
 
     /// All seats, with `changed` in the place of those with the same numbers.
-    pub fn seats_with(&self, changed: &[Seat]) -> Vec<Seat> {
+    pub(crate) fn seats_with(&self, changed: &[Seat]) -> Vec<Seat> {
         let mut seats: Vec<Seat> = changed.iter().chain(&self.seats).cloned().collect();
         seats.sort_by_key(|seat| seat.id);
         seats.dedup_by_key(|seat| seat.id);
@@ -516,7 +516,7 @@ impl ClusterRecord {
     }
 
     /// Whether `url` from a node's settings is the seat's peer URL, or was until the member's URL changed in etcd.
-    pub fn knows_url(&self, seat: &Seat, url: &str) -> bool {
+    pub(crate) fn knows_url(&self, seat: &Seat, url: &str) -> bool {
         url == seat.peer_url || self.outdated_url(seat.id) == Some(url)
     }
 

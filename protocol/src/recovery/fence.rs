@@ -240,7 +240,7 @@ fn is_quorum(config: &[MemberId], ids: &BTreeSet<MemberId>) -> bool {
 }
 
 /// The seats whose members may be voters: recorded, intended or being replaced.
-pub fn seats_concerned(ctrl: &ClusterRecord) -> Vec<SeatId> {
+pub(crate) fn seats_concerned(ctrl: &ClusterRecord) -> Vec<SeatId> {
     let intent = ctrl.intent.iter().flatten();
     let op = ctrl.op.iter().map(|op| op.seat_id);
     let seats: BTreeSet<SeatId> =
@@ -287,7 +287,7 @@ pub(crate) fn fence_of_attempt<'a>(
 /// active, even if the log is lost now or its machine does not answer: members may have been removed by hand.
 /// They no longer count once etcd listed exactly the recorded members, or once a recorded voter that none of
 /// them names has a longer log.
-pub fn log_shown_before<'a>(
+pub(crate) fn log_shown_before<'a>(
     ctrl: &ClusterRecord,
     records: &'a Records,
     seat_id: SeatId,
@@ -348,7 +348,7 @@ fn is_blocked(config: &[MemberId], fenced: &BTreeSet<MemberId>) -> bool {
 ///
 /// A log is left out if it lacks an entry that another one knows to be committed. Voters come before others,
 /// because etcd makes no new cluster from the data of a removed member or a learner (`removed all voters`).
-pub fn best_log<'a>(
+pub(crate) fn best_log<'a>(
     ctrl: &ClusterRecord,
     records: &'a Records,
     survivors: &[SeatId],
@@ -367,7 +367,7 @@ pub fn best_log<'a>(
 }
 
 /// The last entry in the database of a member that is fenced because its log is lost.
-pub fn remaining_database(
+pub(crate) fn remaining_database(
     ctrl: &ClusterRecord,
     records: &Records,
     seat_id: SeatId,
@@ -378,7 +378,7 @@ pub fn remaining_database(
 }
 
 /// The seat whose remaining database ends last, among members that lost their logs.
-pub fn best_database(
+pub(crate) fn best_database(
     ctrl: &ClusterRecord,
     records: &Records,
     wanted: impl Fn(&SeatId) -> bool,

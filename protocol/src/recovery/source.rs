@@ -59,7 +59,7 @@ impl CatalogueProgress {
 ///
 /// Either the snapshot reaches as far as the log, or the log lacks the snapshot's last entry, which has a later term:
 /// then the other members continued without this one, and the rest of its log was never committed.
-pub fn snapshot_instead_of_salvage<'a>(
+pub(crate) fn snapshot_instead_of_salvage<'a>(
     ctrl: &ClusterRecord,
     catalogue: &'a [Manifest],
     bad: &[Digest],
@@ -251,7 +251,7 @@ pub fn from_manifest(manifest: &Manifest, highest_seen: u64) -> RestoreSource {
 }
 
 /// The same source once more, with a bump that exceeds the revisions of its first restore.
-pub fn restore_again(source: &RestoreSource, highest_seen: u64) -> RestoreSource {
+pub(crate) fn restore_again(source: &RestoreSource, highest_seen: u64) -> RestoreSource {
     if source.object.is_none() {
         return source.clone(); // empty and never opened: no client has seen a revision of it
     }

@@ -122,7 +122,7 @@ pub enum Command {
 impl Command {
     /// Whether the command depends on which agents are silent, and so requires the fast pace. A node without a seat may
     /// give these commands too.
-    pub const fn needs_silence(&self) -> bool {
+    pub(crate) const fn needs_silence(&self) -> bool {
         if let Self::DryRun(command) = self {
             return command.needs_silence();
         }

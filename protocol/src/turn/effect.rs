@@ -467,7 +467,7 @@ impl MachineEffect {
 
 impl DataEffect {
     /// Whether it makes a snapshot from a copy of the member's files.
-    pub const fn is_salvage(&self) -> bool {
+    pub(crate) const fn is_salvage(&self) -> bool {
         matches!(
             self,
             Self::SalvageCopy { .. } | Self::SalvageRunning { .. } | Self::SalvageDiverged { .. }
@@ -475,7 +475,7 @@ impl DataEffect {
     }
 
     /// Whether that snapshot stays on this machine.
-    pub const fn is_local_salvage(&self) -> bool {
+    pub(crate) const fn is_local_salvage(&self) -> bool {
         matches!(
             self,
             Self::SalvageCopy { is_local: true, .. } | Self::SalvageRunning { is_local: true, .. }

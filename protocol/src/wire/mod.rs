@@ -45,9 +45,8 @@ pub use ctrl_v1::{encode_ctrl, parse_ctrl};
 pub use fields::Rows;
 pub use lock_v1::{LockObject, encode_lock, parse_lock};
 pub use manifest_v1::{encode_manifest, parse_manifest};
-pub use names::{
-    Attribute, CTRL_PATHS, Keys, SAVE_PATHS, SLOT_PATHS, parse_row, row_name, row_names,
-};
+pub(crate) use names::parse_row;
+pub use names::{Attribute, CTRL_PATHS, Keys, SAVE_PATHS, SLOT_PATHS, row_name, row_names};
 pub use pack_v2::{
     PACK_TRAILER, PackTrailer, encode_pack_tail, parse_pack_index, parse_pack_trailer,
 };

@@ -145,7 +145,7 @@ pub fn row_names() -> impl Iterator<Item = String> {
 ///
 /// # Errors
 /// A sentence if the name begins with `slot#` and has no valid number.
-pub fn parse_row(name: &str) -> Result<Option<Row>, WireError> {
+pub(crate) fn parse_row(name: &str) -> Result<Option<Row>, WireError> {
     match name {
         "ctrl" => return Ok(Some(Row::Ctrl)),
         "save" => return Ok(Some(Row::Save)),

@@ -17,7 +17,7 @@ use agent_aws::{
 };
 use agent_host::{
     disk::Disk,
-    etcd::etcdutl::Etcdutl,
+    etcd::tools::etcdutl::Etcdutl,
     process::{exec::Exec, exec_config::ExecConfig},
 };
 use agent_ports::object_store::ObjectStore;

@@ -10,7 +10,7 @@ use super::{
     snapshot_runner::{BUMP, SEAT, Saved, SnapshotRunner, stores},
 };
 use agent_aws::s3::S3Store;
-use agent_host::disk::local_file::LocalFile;
+use agent_ports::local_file::LocalFile;
 use agent_ports::object_store::ObjectStore as _;
 use etcd_client::Client;
 use serde::{Deserialize, Serialize};

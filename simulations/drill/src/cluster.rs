@@ -6,17 +6,19 @@
 use super::{
     client_url::ClientUrl,
     host::Host,
-    outside::OutsideBucket,
     status::{self, Status},
-    stores::{Client, Stores, TABLE},
-    trouble::{Trouble, until},
     verdict,
     writer::connect,
 };
 use age::{secrecy::ExposeSecret as _, x25519::Identity};
 use protocol::lock::LockKind;
 use sim_pace::Pace;
-use sim_stores::link::Link;
+use sim_stores::{
+    link::Link,
+    outside::OutsideBucket,
+    stores::{Client, Stores, TABLE},
+    trouble::{Trouble, until},
+};
 use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr, TcpListener},

@@ -8,9 +8,9 @@ use super::{
     client_url::ClientUrl,
     process::{self, etcd_on},
     small_disk::SmallDisk,
-    trouble::{Trouble, block_until},
 };
 use rustix::process::{Pid, Signal};
+use sim_stores::trouble::{Trouble, block_until};
 use std::{
     collections::BTreeMap,
     fs,
@@ -146,7 +146,7 @@ impl Host {
     }
 
     /// Puts etcd's write-ahead log on a disk of its own.
-    pub fn log_apart(&mut self) {
+    pub(crate) fn log_apart(&mut self) {
         let dir = self.dir.join("log/wal").display().to_string();
         self.set("ETCD_WAL_DIR", &dir);
     }

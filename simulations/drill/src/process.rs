@@ -3,8 +3,8 @@
 //! A process is found in /proc by its command line, environment or working directory. Nothing is signalled by its
 //! name alone: one of these must name a directory of this drill.
 
-use super::trouble::{Trouble, block_until};
 use rustix::process::{Pid, Signal, kill_process};
+use sim_stores::trouble::{Trouble, block_until};
 use std::{fs, path::Path, time::Duration};
 
 /// How long a killed process may take to end. It may have to write dirty pages to the disk.
@@ -40,7 +40,7 @@ pub fn kill_and_await(pid: u32) -> Result<(), Trouble> {
 }
 
 /// Sends SIGSTOP and waits until the process has stopped, because a signal takes effect later.
-pub fn pause_and_await(pid: u32) -> Result<(), Trouble> {
+pub(crate) fn pause_and_await(pid: u32) -> Result<(), Trouble> {
     signal(pid, Signal::STOP)?;
     block_until(&format!("process {pid} has stopped"), GONE_WITHIN, || {
         Ok(matches!(state(pid), Some('T' | 't' | 'Z') | None))
@@ -83,7 +83,7 @@ pub(super) fn tools_below(dir: &Path) -> Vec<u32> {
 }
 
 /// All processes whose working directory is `dir` or below it.
-pub fn working_below(dir: &Path) -> Vec<u32> {
+pub(crate) fn working_below(dir: &Path) -> Vec<u32> {
     let Ok(dir) = dir.canonicalize() else { return Vec::new() };
     running(|pid| fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.starts_with(&dir)))
 }

@@ -6,9 +6,7 @@
 use super::{
     cluster::DrillOptions,
     recording::Recording,
-    stores::Stores,
     timeline::Figures,
-    trouble::Trouble,
     verdict::{Check, Checks, Hash},
     writer::Writer,
 };
@@ -16,6 +14,7 @@ use protocol::time::Span;
 use serde::Serialize;
 use serde_json::{Value, json};
 use sim_pace::Pace;
+use sim_stores::{stores::Stores, trouble::Trouble};
 use std::fmt::Write as _;
 
 /// Lost writes that the text lists. The JSON has all of them.
@@ -84,7 +83,7 @@ impl Report {
     }
 
     /// The report of a drill whose cluster did not become healthy.
-    pub fn not_started(mut self, why: &Trouble) -> Self {
+    pub(crate) fn not_started(mut self, why: &Trouble) -> Self {
         self.checks.note("the cluster started and became healthy", false, why.to_string());
         self
     }

@@ -33,7 +33,7 @@ const TAIL: usize = 2_000;
 
 /// One host.
 #[derive(Debug)]
-pub struct HostMachine {
+pub(crate) struct HostMachine {
     /// Its host name.
     pub name: String,
     /// Its address in 10.77.0.0/24. The drill itself is 10.77.0.1.
@@ -55,7 +55,7 @@ impl HostMachine {
     ///
     /// # Errors
     /// If the drill has not called [`enter`], or directories can't be created.
-    pub fn new(name: &str, number: u8, dir: &Path, base: &Path) -> Result<Self, Trouble> {
+    pub(crate) fn new(name: &str, number: u8, dir: &Path, base: &Path) -> Result<Self, Trouble> {
         let last = number.checked_add(10).filter(|last| *last < 255);
         let last = last.ok_or_else(|| {
             Trouble(format!("{number} is too high: a host's number is at most 244"))
@@ -76,7 +76,7 @@ impl HostMachine {
     }
 
     /// Mounts a file or directory of this machine in the host, read-only, from the next boot on.
-    pub fn bind(&mut self, from: &Path, inside: &str) -> Result<(), Trouble> {
+    pub(crate) fn bind(&mut self, from: &Path, inside: &str) -> Result<(), Trouble> {
         let from = fs::canonicalize(from).map_err(|e| Trouble::of(from.display(), e))?;
         self.binds.push((from, disk::absolute(inside)?));
         Ok(())
@@ -84,12 +84,12 @@ impl HostMachine {
 
     /// Mounts a volume in the host, from the next boot on. Returns the directory that has its files while
     /// the host is off.
-    pub fn volume(&mut self, inside: &str) -> Result<PathBuf, Trouble> {
+    pub(crate) fn volume(&mut self, inside: &str) -> Result<PathBuf, Trouble> {
         self.disk.volume(inside)
     }
 
     /// Whether the host runs.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.pid_1().is_some()
     }
 
@@ -98,7 +98,7 @@ impl HostMachine {
     ///
     /// # Errors
     /// If it runs already or does not boot. Then it is off.
-    pub fn boot(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn boot(&mut self) -> Result<(), Trouble> {
         if self.is_on() {
             return Err(Trouble(format!("{} runs already", self.name)));
         }
@@ -115,7 +115,7 @@ impl HostMachine {
     ///
     /// # Errors
     /// If the processes do not end in time.
-    pub fn power_off(&mut self) -> Result<(), Trouble> {
+    pub(crate) fn power_off(&mut self) -> Result<(), Trouble> {
         if let Some(mut shell) = self.shell.take() {
             if let Some(first) = first_inside(&shell) {
                 // it fails only if the process has ended, which is what is wanted
@@ -149,7 +149,7 @@ impl HostMachine {
     ///
     /// # Errors
     /// If the host is off.
-    pub fn command(&self, words: &[&str]) -> Result<Command, Trouble> {
+    pub(crate) fn command(&self, words: &[&str]) -> Result<Command, Trouble> {
         let first = self.pid_1().ok_or_else(|| Trouble(format!("{} is off", self.name)))?;
         let mut command = Command::new("nsenter");
         let target = first.as_raw_nonzero().to_string();
@@ -164,7 +164,7 @@ impl HostMachine {
     ///
     /// # Errors
     /// If it can't be run. Its exit code is in the output.
-    pub fn run(&self, words: &[&str]) -> Result<Output, Trouble> {
+    pub(crate) fn run(&self, words: &[&str]) -> Result<Output, Trouble> {
         let output = self.command(words)?.output();
         output
             .map_err(|e| Trouble::of(format!("can't run {} in {}", words.join(" "), self.name), e))
@@ -175,7 +175,7 @@ impl HostMachine {
     ///
     /// # Errors
     /// If the host is off.
-    pub fn path(&self, inside: &str) -> Result<PathBuf, Trouble> {
+    pub(crate) fn path(&self, inside: &str) -> Result<PathBuf, Trouble> {
         let first = self.pid_1().ok_or_else(|| Trouble(format!("{} is off", self.name)))?;
         let place = disk::absolute(inside)?;
         let root = PathBuf::from(format!("/proc/{}/root", first.as_raw_nonzero()));
@@ -184,12 +184,17 @@ impl HostMachine {
 
     /// The path of a file on the disk of a host that is off. A file that was never changed is only on the
     /// base disk.
-    pub fn disk(&self, inside: &str) -> PathBuf {
+    pub(crate) fn disk(&self, inside: &str) -> PathBuf {
         self.disk.path(inside)
     }
 
     /// Writes a file in the host, whether it runs or not, and creates its directories.
-    pub fn put(&self, inside: &str, bytes: impl AsRef<[u8]>, mode: u32) -> Result<(), Trouble> {
+    pub(crate) fn put(
+        &self,
+        inside: &str,
+        bytes: impl AsRef<[u8]>,
+        mode: u32,
+    ) -> Result<(), Trouble> {
         if !self.is_on() {
             return self.disk.put(inside, bytes.as_ref(), mode);
         }
@@ -208,19 +213,19 @@ impl HostMachine {
     }
 
     /// Disconnects the host from the network until [`Self::join`], also if it boots in between.
-    pub fn cut(&self) -> Result<(), Trouble> {
+    pub(crate) fn cut(&self) -> Result<(), Trouble> {
         self.cut.store(true, Ordering::Relaxed);
         self.set_port()
     }
 
     /// Connects the host to the network again.
-    pub fn join(&self) -> Result<(), Trouble> {
+    pub(crate) fn join(&self) -> Result<(), Trouble> {
         self.cut.store(false, Ordering::Relaxed);
         self.set_port()
     }
 
     /// The end of the console's output. systemd writes little to it.
-    pub fn console_tail(&self) -> String {
+    pub(crate) fn console_tail(&self) -> String {
         let bytes = fs::read(self.disk.dir().join("console.log")).unwrap_or_default();
         let tail = bytes.get(bytes.len().saturating_sub(TAIL)..).unwrap_or_default();
         String::from_utf8_lossy(tail).into_owned()

@@ -1,7 +1,7 @@
 //! A small file system that a drill can fill, freeze or break. Only root can mount one.
 
-use super::trouble::Trouble;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use sim_stores::trouble::Trouble;
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},

@@ -3,8 +3,8 @@
 //! In: the agent's socket, `<state dir>/agent.sock`. It answers the line `{"request":"status"}` with one
 //! line of JSON (`requorum.status/1`). Fields may be added to the document, so unknown ones are ignored.
 
-use super::trouble::Trouble;
 use serde_json::Value;
+use sim_stores::trouble::Trouble;
 use std::{
     path::{Path, PathBuf},
     time::Duration,
@@ -89,7 +89,7 @@ impl Status {
     }
 
     /// The last vote of this member's agent; `None`: there is none.
-    pub fn vote_of(&self, name: &str) -> Option<String> {
+    pub(crate) fn vote_of(&self, name: &str) -> Option<String> {
         let mut members = self.0["members"].as_array()?.iter();
         let member = members.find(|member| member["name"].as_str() == Some(name))?;
         Some(member["vote"].as_str()?.to_owned())
@@ -159,7 +159,7 @@ pub fn place(phase: &str) -> usize {
 }
 
 /// The phase at a position.
-pub fn phase_at(place: usize) -> &'static str {
+pub(crate) fn phase_at(place: usize) -> &'static str {
     PHASES.get(place).copied().unwrap_or("?")
 }
 
@@ -170,12 +170,12 @@ pub fn idle(statuses: &[Status]) -> Option<u64> {
 }
 
 /// Whether all agents report phase idle in this incarnation.
-pub fn idle_in(inc: u64, statuses: &[Status]) -> bool {
+pub(crate) fn idle_in(inc: u64, statuses: &[Status]) -> bool {
     idle(statuses) == Some(inc) && statuses.iter().all(|status| status.inc() == inc)
 }
 
 /// The status of the agents at these sockets; `None`: one does not answer.
-pub async fn ask_all(sockets: impl IntoIterator<Item = PathBuf>) -> Option<Vec<Status>> {
+pub(crate) async fn ask_all(sockets: impl IntoIterator<Item = PathBuf>) -> Option<Vec<Status>> {
     let mut all = Vec::new();
     for socket in sockets {
         all.push(ask(&socket).await.ok()?);

@@ -5,11 +5,11 @@
 
 use super::{
     client_url::ClientUrl,
-    trouble::{Trouble, until},
     writer::{Ack, PREFIX, WriteHistory, Writer, connect, connect_with_limit, key},
 };
 use etcd_client::{Client, GetOptions};
 use serde::Serialize;
+use sim_stores::trouble::{Trouble, until};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,

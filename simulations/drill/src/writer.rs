@@ -4,8 +4,9 @@
 //! write, so it is always clear which write a key comes from. A write without an answer is recorded as
 //! unknown: its key may exist or not.
 
-use super::{client_url::ClientUrl, trouble::Trouble};
+use super::client_url::ClientUrl;
 use etcd_client::{Client, ConnectOptions};
+use sim_stores::trouble::Trouble;
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -104,7 +105,7 @@ impl Writer {
     ///
     /// # Errors
     /// If the load has ended.
-    pub async fn move_to(&mut self, urls: &[ClientUrl]) -> Result<(), Trouble> {
+    pub(crate) async fn move_to(&mut self, urls: &[ClientUrl]) -> Result<(), Trouble> {
         self.rest().await?;
         *self = Self::continuing(urls, Arc::clone(&self.history), self.pause);
         Ok(())

@@ -139,7 +139,7 @@ impl Store {
     }
 
     /// Whether the bucket exists.
-    pub fn has_bucket(&self, bucket: &str) -> bool {
+    pub(crate) fn has_bucket(&self, bucket: &str) -> bool {
         self.state().buckets.contains_key(bucket)
     }
 
@@ -270,12 +270,12 @@ impl Store {
     }
 
     /// The algorithm of the checksum that each part needs; `None`: no part may have one.
-    pub fn checksum_of(&self, id: &str) -> S3Result<Option<ChecksumAlgorithm>> {
+    pub(crate) fn checksum_of(&self, id: &str) -> S3Result<Option<ChecksumAlgorithm>> {
         Ok(self.state().upload(id)?.checksum.clone())
     }
 
     /// Adds a part, or replaces the one with this number. Returns its version.
-    pub fn add_part(&self, id: &str, number: i32, piece: Piece) -> S3Result<String> {
+    pub(crate) fn add_part(&self, id: &str, number: i32, piece: Piece) -> S3Result<String> {
         let mut state = self.state();
         let etag = state.version();
         state.upload(id)?.parts.insert(number, Part { piece, etag: etag.clone() });
@@ -283,7 +283,7 @@ impl Store {
     }
 
     /// Counts a part that the server copied.
-    pub fn count_copy(&self) {
+    pub(crate) fn count_copy(&self) {
         self.state().copies += 1;
     }
 
@@ -399,6 +399,6 @@ fn chosen(parts: &BTreeMap<i32, Part>, named: &[Named]) -> S3Result<Arc<[Piece]>
 }
 
 /// A version in the type of the protocol.
-pub fn strong(etag: &str) -> ETag {
+pub(crate) fn strong(etag: &str) -> ETag {
     ETag::Strong(etag.to_owned())
 }

@@ -37,7 +37,7 @@ impl SnapshotCatalog {
     }
 
     /// Adds one. A failure is only reported, because the source may be a read-only replica.
-    pub async fn add_successor(&self, place: &str) {
+    pub(crate) async fn add_successor(&self, place: &str) {
         let key = self.executor.keys(&self.uid).under(MARKS) + place.trim_end_matches('/');
         if let Err(why) = self.executor.ports.store.put_if_absent(&key, place.into()).await {
             self.notice(&format!(
@@ -47,7 +47,7 @@ impl SnapshotCatalog {
     }
 
     /// Lists the votes.
-    pub async fn last_votes(&self) -> Result<LastVotes<'_>, Problem> {
+    pub(crate) async fn last_votes(&self) -> Result<LastVotes<'_>, Problem> {
         let listed = self
             .executor
             .ports
@@ -64,7 +64,7 @@ impl SnapshotCatalog {
 
 impl LastVotes<'_> {
     /// How much longer no vote may change until the agents count as silent.
-    pub fn time_left(&self, pace: Option<AgentPace>, timers: &Timers) -> Duration {
+    pub(crate) fn time_left(&self, pace: Option<AgentPace>, timers: &Timers) -> Duration {
         let age = self
             .listed
             .iter()

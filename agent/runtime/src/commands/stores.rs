@@ -42,7 +42,7 @@ pub async fn write_record(executor: &Executor, uid: &str, change: Change) -> Res
 }
 
 /// The valid votes of `uid`. Fails unless the store delivers all of them, because callers rely on what is absent.
-pub async fn read_votes(executor: &Executor, uid: &str) -> Result<Vec<Arc<Vote>>, Problem> {
+pub(crate) async fn read_votes(executor: &Executor, uid: &str) -> Result<Vec<Arc<Vote>>, Problem> {
     let effect_context = perform::EffectContext { uid: Some(uid.to_owned()), seat_id: None };
     let read = executor.perform(&effect_context, &Effect::ReadVotes).await;
     let read = succeeded(read, "reading the votes")?;

@@ -16,7 +16,7 @@ pub(crate) fn bad(text: impl Display) -> Failure {
 }
 
 /// Turns a store's error into a failure. Refused credentials count as `Unavailable`: nothing was read.
-pub fn store_failed(error: StoreError) -> Failure {
+pub(crate) fn store_failed(error: StoreError) -> Failure {
     let kind = match &error {
         StoreError::Unavailable(_)
         | StoreError::Forbidden(_)

@@ -88,7 +88,7 @@ impl Executor {
 
     /// Changes the history and returns the result. `change` may be called several times, also on its own result. A
     /// history that is damaged is begun anew.
-    pub async fn change_history(
+    pub(crate) async fn change_history(
         &self,
         uid: &str,
         change: impl Fn(&mut HistoryDocument),

@@ -46,18 +46,14 @@ pub(crate) mod fakes;
 
 use crate::driver::failures::disk_failed;
 pub use executor::{Executor, NodeConfig, Ports};
-pub use failures::store_failed;
+pub(crate) use failures::store_failed;
 pub use gate::decide_at_gate;
-pub use peers::check_empty_start;
 use protocol::{manifest::Manifest, turn::Failure};
 pub use snapshot::{
     SnapshotStore,
-    restore::{
-        foreign_file::{CopiedFile, ForeignFile},
-        import::ImportedFile,
-    },
-    save::{publish::SnapshotOrigin, upload::StoredData},
+    restore::{foreign_file::ForeignFile, import::ImportedFile},
 };
+pub(crate) use snapshot::{restore::foreign_file::CopiedFile, save::publish::SnapshotOrigin};
 
 /// Downloads the file of a snapshot as a restore does. Only tests call it.
 ///

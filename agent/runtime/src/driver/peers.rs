@@ -3,7 +3,6 @@
 use agent_ports::etcd::{Etcd, MemberEndpoint};
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use protocol::{
-    boot::{StartDecision, empty_member::EmptyStart},
     cluster::{ClusterId, Seat},
     observation::{EtcdStatus, ProbeResult, probes::Probes},
     provenance::PeerCheck,
@@ -88,17 +87,6 @@ pub(super) async fn ask(
         Some(PeerAnswer::new(url, status, listed.collect()))
     };
     join_all(urls.into_iter().map(ask)).await.into_iter().flatten().collect()
-}
-
-/// The gate's refusal, if the peers' member lists forbid this start.
-pub async fn check_empty_start<'a>(
-    etcd: &dyn Etcd,
-    mut start: EmptyStart<'a>,
-    configured: &'a [Seat],
-) -> Option<StartDecision> {
-    let urls = start.targets(configured).into_iter().map(Into::into).collect();
-    ask(etcd, urls, true).await.iter().for_each(|answer| answer.add_to(&mut start));
-    start.refusal()
 }
 
 /// Adds the answers of all seats to a round. `configured`: the seats in this node's settings.

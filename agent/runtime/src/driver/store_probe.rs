@@ -95,7 +95,7 @@ impl fmt::Display for ProbedStore {
 }
 
 /// The partition key under which the machine `instance` tests. No cluster has such a uid.
-pub fn probe_uid(instance: &Instance) -> String {
+pub(crate) fn probe_uid(instance: &Instance) -> String {
     format!("probe/{instance}")
 }
 
@@ -247,7 +247,7 @@ async fn version(store: &dyn ObjectStore, key: &str) -> Result<String, ProbeErro
 }
 
 /// Tests the lock table with rows of the partition key `uid`.
-pub async fn probe_registry(registry: &dyn Registry, uid: &str) -> Result<(), ProbeError> {
+pub(crate) async fn probe_registry(registry: &dyn Registry, uid: &str) -> Result<(), ProbeError> {
     let broken = |what| ProbeError::Broken { by: ProbedStore::Registry, what };
     make_probe_row(registry, uid).await?;
     let refused = [
@@ -307,7 +307,7 @@ pub(crate) async fn leave_sign(
 }
 
 /// The random text that [`leave_sign`] wrote last.
-pub async fn last_sign(
+pub(crate) async fn last_sign(
     registry: &dyn Registry,
     instance: &Instance,
 ) -> Result<Option<Value>, StoreError> {

@@ -90,7 +90,7 @@ impl Executor {
 
     /// The uid of the cluster under this prefix and its incarnations that have objects, the latest first. It only reads
     /// the bucket, so the cluster may be another one's, or have lost its lock table.
-    pub async fn cluster_in_bucket(&self) -> Result<Option<(String, Vec<u64>)>, Failure> {
+    pub(crate) async fn cluster_in_bucket(&self) -> Result<Option<(String, Vec<u64>)>, Failure> {
         let (store, key) = (&*self.ports.store, Keys::cluster_json(&self.config.prefix));
         let Some(object) = store.get(&key, CLUSTER_BYTES).await.map_err(store_failed)? else {
             return Ok(None);
@@ -163,7 +163,7 @@ impl Executor {
     }
 
     /// Reads all rows of the cluster.
-    pub async fn read_table(&self, uid: &str) -> Result<Records, Failure> {
+    pub(crate) async fn read_table(&self, uid: &str) -> Result<Records, Failure> {
         let items = self.ports.registry.read(uid).await.map_err(store_failed)?;
         let rows = items.iter().map(|(row, attributes)| (row.as_str(), attributes));
         let mut records = parse_records(rows).map_err(bad)?;
@@ -198,7 +198,7 @@ impl Executor {
     }
 
     /// The highest state that plans and snapshots of later incarnations than the table's prove.
-    pub async fn highest_state_in_bucket(
+    pub(crate) async fn highest_state_in_bucket(
         &self,
         ctrl: &ClusterRecord,
     ) -> Result<TableState, StoreError> {

@@ -14,7 +14,7 @@ const LARGE: usize = 2 << 20;
 ///
 /// # Errors
 /// The bucket refuses it, or does not answer.
-pub async fn probe_upload(store: &dyn ObjectStore, prefix: &str) -> Result<(), StoreError> {
+pub(crate) async fn probe_upload(store: &dyn ObjectStore, prefix: &str) -> Result<(), StoreError> {
     overwrite(store, &Keys::probe(prefix, "inc/0/data/check.pack"), fresh(SMALL)).await.map(drop)
 }
 

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap as _};
 /// What one agent reports. Times are seconds since 1970, by the stores' clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NodeReport {
+pub(crate) struct NodeReport {
     /// When it was made.
     pub written: u64,
     /// The state of the node's member.
@@ -58,7 +58,7 @@ struct StoredBackupState {
 
 /// What an agent expects to happen. It holds only while the cluster is as the agent saw it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Forecast {
+pub(crate) struct Forecast {
     /// The version of the cluster record, and the states of the cluster and of each member.
     pub basis: String,
     /// What the agents do.

@@ -19,7 +19,7 @@ pub const HOW_TO_EXPIRE: &str =
 /// What one agent does and knows about the growth of the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct StorageReport {
+pub(crate) struct StorageReport {
     /// It has `REQUORUM_PRUNE=automatic`.
     pub prunes: bool,
     /// Why its last run failed, unless another has succeeded since.

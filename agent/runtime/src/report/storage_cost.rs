@@ -8,7 +8,7 @@ use protocol::wire::Keys;
 use serde::Serialize;
 
 /// USD for a GiB in a month: the list price of us-east-1, for S3 Standard.
-pub const USD_PER_GIB_MONTH: f64 = 0.023;
+pub(crate) const USD_PER_GIB_MONTH: f64 = 0.023;
 const DAY: u64 = 86_400;
 const DAYS_A_MONTH: f64 = 730.0 / 24.0;
 /// Objects in one answer of S3.

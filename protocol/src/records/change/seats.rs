@@ -83,7 +83,7 @@ pub(crate) fn vacate(ctrl: &ClusterRecord, seat_id: SeatId, before: &SeatRecord)
 /// Records that this machine runs a member of the present incarnation, before the member's first start. The
 /// condition: nobody ran it yet, and the seat is not fenced. Within an incarnation a second member may follow
 /// only if a replacement has removed the first.
-pub fn first_start(
+pub(crate) fn first_start(
     ctrl: &ClusterRecord,
     seat_id: SeatId,
     before: &SeatRecord,
@@ -152,12 +152,12 @@ fn unfenced(ctrl: &ClusterRecord) -> Guard {
 }
 
 /// Relabels a `first_start` write for a member that has already run and must never be started as a new one.
-pub fn of_running_member(first_start: Change) -> Change {
+pub(crate) fn of_running_member(first_start: Change) -> Change {
     Change { name: "adopted", ..first_start }
 }
 
 /// Records a member that ran before Requorum was installed.
-pub fn record_adopted_member(
+pub(crate) fn record_adopted_member(
     seat_id: SeatId,
     before: &SeatRecord,
     me: &Owner,
@@ -219,7 +219,12 @@ pub fn fence_own(seat_id: SeatId, before: &SeatRecord, fence: Fence) -> Change {
 }
 
 /// A `never-ran` fence, written by the owner of a seat that never ran this incarnation.
-pub fn fence_never_ran(seat_id: SeatId, before: &SeatRecord, me: &Owner, fence: Fence) -> Change {
+pub(crate) fn fence_never_ran(
+    seat_id: SeatId,
+    before: &SeatRecord,
+    me: &Owner,
+    fence: Fence,
+) -> Change {
     let mut guards = as_owner(before, me);
     if !mutant::is(Mutant::StrangerNeverRan) {
         guards.push(Guard::Any(vec![Guard::Absent("ran"), Guard::Below("ran.inc", fence.inc)]));
@@ -304,7 +309,7 @@ pub fn report(seat_id: SeatId, before: &SeatRecord, me: &Owner, restored: Restor
 }
 
 /// Records the snapshot that was saved from the seat's data for this attempt.
-pub fn record_salvage(seat_id: SeatId, before: &SeatRecord, salvage: Salvage) -> Change {
+pub(crate) fn record_salvage(seat_id: SeatId, before: &SeatRecord, salvage: Salvage) -> Change {
     // A survivor that the last plan left out has only the fence of its own incarnation.
     let fenced = before.fence.as_ref().map_or(salvage.attempt, |fence| fence.attempt);
     let guard = number("fence.attempt", fenced.min(salvage.attempt));
@@ -332,7 +337,7 @@ pub fn record_stop(
 }
 
 /// Records a raft index that the member has on disk. Only the machine that runs the member may write this.
-pub fn record_progress(
+pub(crate) fn record_progress(
     seat_id: SeatId,
     before: &SeatRecord,
     ran: &MemberHost,
@@ -349,7 +354,7 @@ pub fn record_progress(
 
 /// Records that the member's data is on another file system now. Its log is there, so the data was copied, or
 /// the file system has another name.
-pub fn record_file_system(
+pub(crate) fn record_file_system(
     seat_id: SeatId,
     before: &SeatRecord,
     ran: &MemberHost,

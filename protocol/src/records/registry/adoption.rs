@@ -41,7 +41,7 @@ pub fn loss_text(adopted: &[Adoption], source: &RestoreSource, loss: u64) -> Str
 }
 
 /// Whether the snapshot with this manifest key was adopted. The key contains the first digits of the digest.
-pub fn includes_key(adopted: &[Adoption], key: &str) -> bool {
+pub(crate) fn includes_key(adopted: &[Adoption], key: &str) -> bool {
     let of = |adoption: &Adoption| {
         let name = key.strip_suffix(".json").and_then(|name| name.rsplit_once('-'));
         name.is_some_and(|(_, digits)| digits == adoption.sha256.short())
@@ -52,7 +52,7 @@ pub fn includes_key(adopted: &[Adoption], key: &str) -> bool {
 /// The adoptions on record after `new` is added. It replaces an earlier one of the same snapshot. To keep the
 /// record small, only the [`ADOPTED_MAX`] latest ones stay, and only those of incarnation `lineage`, from
 /// which a restore chooses, and of the one before, whose newest snapshots are kept as well.
-pub fn with_adoption(ctrl: &ClusterRecord, new: Adoption, lineage: u64) -> Vec<Adoption> {
+pub(crate) fn with_adoption(ctrl: &ClusterRecord, new: Adoption, lineage: u64) -> Vec<Adoption> {
     let stays = |other: &&Adoption| other.inc + 1 >= lineage && other.sha256 != new.sha256;
     let mut adopted: Vec<Adoption> = ctrl.adopted.iter().filter(stays).cloned().collect();
     adopted.push(new);

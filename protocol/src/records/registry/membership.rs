@@ -29,14 +29,14 @@ impl SeatRecord {
     }
 
     /// Whether the seat's machine is gone, and no other one has claimed the seat.
-    pub fn is_vacant(&self) -> bool {
+    pub(crate) fn is_vacant(&self) -> bool {
         self.owner.as_ref().is_some_and(|owner| self.is_gone(&owner.instance))
     }
 }
 
 impl RestoreRequest {
     /// Whether the request comes from `restore --without`, which accepts a restore on the remaining nodes alone.
-    pub const fn accepts_fewer(&self) -> bool {
+    pub(crate) const fn accepts_fewer(&self) -> bool {
         !self.rollback && !self.scope.is_empty()
     }
 }

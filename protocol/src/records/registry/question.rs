@@ -52,7 +52,7 @@ impl ClusterRecord {
     }
 
     /// The loss that the parked question names, in revisions.
-    pub fn asked_loss(&self) -> Option<u64> {
+    pub(crate) fn asked_loss(&self) -> Option<u64> {
         Some(self.parked_question()?.proposal?.loss)
     }
 

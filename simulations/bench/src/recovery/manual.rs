@@ -1,7 +1,7 @@
 //! Recoveries by scripts that know at once what to do. Nothing is fenced or compared.
 
 use super::super::{Fallible, snapshot_runner::BUMP, ways::done};
-use agent_host::disk::local_file::LocalFile;
+use agent_ports::local_file::LocalFile;
 use agent_ports::object_store::ObjectStore;
 use futures::future::try_join_all;
 use sim_drill::{

@@ -22,18 +22,19 @@ mod sites;
 
 use super::{
     client_url::ClientUrl,
-    cloud_server::CloudServer,
     cluster::DrillOptions,
     recording::{RecordedAgent, Recorder},
-    status,
-    stores::{BUCKET, Client, PREFIX, Stores},
-    trouble::{Trouble, until},
-    verdict,
+    status, verdict,
 };
 pub use crate::hosts::scenarios::{ALL, HostScenario, KUBEADM, named, run};
 use certificates::{Authority, OF_CLIENTS, Validity};
 use node::{AGENT, ETCD, HostSettings, Installed, Node};
 use sim_pace::Pace;
+use sim_stores::{
+    cloud_server::CloudServer,
+    stores::{BUCKET, Client, PREFIX, Stores},
+    trouble::{Trouble, until},
+};
 pub use sites::SiteDrill;
 use std::{
     net::SocketAddr,

@@ -36,9 +36,10 @@ pub use self::{
     downgrade::DowngradeSurvivor, mixed_agents::LeadingAgent, moved::MembersChange,
     operator::OperatorDrill, patroni::PatroniDrill, prepared::Preparation,
 };
-use super::{cluster::DrillOptions, report::Report, timeline::Tell, trouble::Trouble};
+use super::{cluster::DrillOptions, report::Report, timeline::Tell};
 use crate::scenarios::test_cluster::TestCluster;
 use protocol::lock::LockKind;
+use sim_stores::trouble::Trouble;
 
 /// How all disks are lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -41,10 +41,10 @@ pub enum FaultKind {
 }
 
 /// Any number of times.
-pub const ALWAYS: u8 = u8::MAX;
+pub(crate) const ALWAYS: u8 = u8::MAX;
 
 /// As many as destroy the quorum.
-pub const A_QUORUM: u8 = u8::MAX - 1;
+pub(crate) const A_QUORUM: u8 = u8::MAX - 1;
 
 const KINDS: usize = FaultKind::Put as usize + 1;
 

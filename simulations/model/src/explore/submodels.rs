@@ -141,7 +141,7 @@ impl SubModel {
     }
 
     /// The faults and bounds in words.
-    pub fn bounds_in_words(&self) -> String {
+    pub(crate) fn bounds_in_words(&self) -> String {
         let often = |count: u8| match count {
             ALWAYS => "unlimited".to_owned(),
             A_QUORUM => format!("x{}", blocking(self.members)),

@@ -145,11 +145,6 @@ impl Options {
         !self.is_plain() && (profile.is_some() || !is_named)
     }
 
-    /// [`Seed::has_turnover`], if the seed runs without a profile.
-    pub fn has_turnover(&self) -> bool {
-        Seed::new(self.seed, None).has_turnover()
-    }
-
     /// [`Seed::has_manual_work`], if the seed runs without a profile.
     pub fn has_manual_work(&self) -> bool {
         Seed::new(self.seed, None).has_manual_work()
@@ -166,7 +161,7 @@ impl Options {
 impl Seed {
     /// Whether machines come and go, as in about one seed of four: successors have other addresses and names, and operators
     /// add and remove members.
-    pub fn has_turnover(self) -> bool {
+    pub(crate) fn has_turnover(self) -> bool {
         // the few seeds with a second cluster need machines that stay
         !self.has_scenario()
             && !self.has_pods()

@@ -133,7 +133,7 @@ impl Fault {
     }
 
     /// Half of the seeds have one to three of these kinds.
-    pub const RARER: [Self; 9] = [
+    pub(crate) const RARER: [Self; 9] = [
         Self::VolumeReplaced,
         Self::PutBack,
         Self::TablePutBack,
@@ -146,7 +146,7 @@ impl Fault {
     ];
 
     /// The faults of seeds in which machines come and go.
-    pub const TURNOVER: [Self; 5] =
+    pub(crate) const TURNOVER: [Self; 5] =
         [Self::Remove, Self::Join, Self::RestoreWithout, Self::Destroyed, Self::Attest];
 
     /// All others but [`SecondCluster`](Self::SecondCluster), which one seed in sixteen has.

@@ -123,7 +123,7 @@ impl MemberState {
     }
 
     /// Takes over the log of a leader, as if all messages had arrived.
-    pub fn copy_log(&mut self, leader: &Self) {
+    pub(crate) fn copy_log(&mut self, leader: &Self) {
         let mut index = self.log.len().min(leader.log.len());
         while self.log.term(index) != leader.log.term(index) {
             index -= 1; // logs with the same term at an index are the same up to there
@@ -170,7 +170,7 @@ impl MemberState {
     }
 
     /// Whether it counts `id` as a voter.
-    pub fn has_voter(&self, id: MemberId) -> bool {
+    pub(crate) fn has_voter(&self, id: MemberId) -> bool {
         self.peers().iter().any(|peer| peer.id == id && !peer.learner)
     }
 
@@ -182,7 +182,7 @@ impl MemberState {
     }
 
     /// Whether the configuration that it goes by leaves it out.
-    pub fn is_left_out(&self) -> bool {
+    pub(crate) fn is_left_out(&self) -> bool {
         !self.peers().is_empty() && self.peers().iter().all(|peer| peer.id != self.id)
     }
 

@@ -214,7 +214,7 @@ impl Machine {
     }
 
     /// Converts `span` from milliseconds of the machine's clock to simulated ones.
-    pub fn global_duration(&self, span: u64) -> u64 {
+    pub(crate) fn global_duration(&self, span: u64) -> u64 {
         (span * 1000).div_ceil(self.clock.pace).max(1)
     }
 
@@ -303,7 +303,7 @@ impl Machine {
     /// A service manager runs the gate, and starts etcd a moment later while the agent does other things
     /// (A3). Returns whether the gate allows the start. It needs the lock table only to recognize an older
     /// copy of a disk, and for a cluster that was not adopted yet.
-    pub fn gate_allows_start(&mut self, records: &Records) -> bool {
+    pub(crate) fn gate_allows_start(&mut self, records: &Records) -> bool {
         let asks = self.dir().older || self.root.ran.is_none();
         let table = if asks { Table::Read(records) } else { Table::Unread };
         let (data, memory) = (self.data(), self.memory());
@@ -322,7 +322,7 @@ impl Machine {
     }
 
     /// Starts etcd after the gate has allowed it, even if a fence marker was written in between.
-    pub fn start_after_gate(&mut self) {
+    pub(crate) fn start_after_gate(&mut self) {
         let passed = std::mem::take(&mut self.start_allowed) && self.on && self.etcd.is_none();
         if passed && !self.dir().spoiled && self.dir().member.is_some() {
             self.etcd = Some(EtcdProcess { quarantined: false, role: Role::Follower(None) });
@@ -458,7 +458,7 @@ impl Machine {
 
     /// The incarnation that this machine may start without the stores, if there is one. This states the boot
     /// rule a second time, without the code under test (`docs/protocol/starting-etcd.md#boot-rule`).
-    pub fn starts_without_stores(&self) -> Option<u64> {
+    pub(crate) fn starts_without_stores(&self) -> Option<u64> {
         let (dir, memory) = (self.dir(), self.memory());
         let (ran, state) = (memory.ran.as_ref()?, dir.member.as_ref()?);
         let data = dir.incarnation.as_ref()?;

@@ -282,7 +282,7 @@ impl World {
             }
             QueuedEvent::Answer { lane, asked, outcome } => {
                 let agent = &mut self.agents[index];
-                if let Outcome::Records(records, _) = &*outcome {
+                if let Outcome::Records(records) = &*outcome {
                     (agent.read, agent.read_asked) = (records.ctrl.clone(), asked);
                 }
                 if let Outcome::Observed(look, _) = &*outcome {

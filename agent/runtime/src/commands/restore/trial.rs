@@ -177,7 +177,7 @@ pub(super) async fn try_out(
 }
 
 /// The doubtful snapshot about which the restore of the one with this key would ask.
-pub async fn newer_doubtful(
+pub(crate) async fn newer_doubtful(
     catalog: &SnapshotCatalog,
     key: &str,
     salvages: bool,

@@ -272,7 +272,7 @@ impl Locks {
     }
 
     /// Reads `cluster.json` and notes its address; `None` if it is missing or damaged.
-    pub async fn read_cluster_json(&self) -> Result<Option<ClusterFile>, StoreError> {
+    pub(crate) async fn read_cluster_json(&self) -> Result<Option<ClusterFile>, StoreError> {
         let object = match self.store.get(&self.cluster_json, CLUSTER_BYTES).await {
             Err(StoreError::Bad(_)) => None,
             read => read?,

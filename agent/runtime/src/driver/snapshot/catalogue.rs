@@ -282,7 +282,7 @@ impl SnapshotStore {
     }
 
     /// The manifest under a complete key; `None` if there is no such object.
-    pub async fn manifest_at(&self, key: &str) -> Result<Option<Manifest>, Failure> {
+    pub(crate) async fn manifest_at(&self, key: &str) -> Result<Option<Manifest>, Failure> {
         if let Some(known) = self.state.manifest_cache.lock().await.manifests.get(key) {
             return Ok(Some(known.clone()));
         }

@@ -37,7 +37,7 @@ impl ForeignFile {
 }
 
 /// The copy among the cluster's own snapshots.
-pub struct CopiedFile {
+pub(crate) struct CopiedFile {
     /// Where the copy is stored.
     pub data: StoredData,
     /// The revision of its database.
@@ -50,7 +50,7 @@ pub struct CopiedFile {
 
 impl SnapshotStore {
     /// Downloads an object that another program has saved.
-    pub async fn download_foreign(&self, key: &str) -> Result<ForeignFile, Failure> {
+    pub(crate) async fn download_foreign(&self, key: &str) -> Result<ForeignFile, Failure> {
         let absent = || bad(format!("there is no object {key} in the bucket"));
         let tail = self.ports.store.tail(key, 1).await.map_err(store_failed)?;
         let tail = tail.ok_or_else(absent)?;
@@ -65,7 +65,7 @@ impl SnapshotStore {
     }
 
     /// Replaces a packed file by the database in it.
-    pub async fn unpack_foreign(&self, found: &mut ForeignFile) -> Result<(), Failure> {
+    pub(crate) async fn unpack_foreign(&self, found: &mut ForeignFile) -> Result<(), Failure> {
         if found.packer.is_some() {
             let (file, noticed) = self.unpacked(found.path()).await?;
             refuse_several(noticed.warning)?;
@@ -77,7 +77,7 @@ impl SnapshotStore {
     }
 
     /// Checks the file with etcd's tools and stores a copy of it.
-    pub async fn copy_foreign(
+    pub(crate) async fn copy_foreign(
         &self,
         uid: &str,
         inc: u64,

@@ -54,7 +54,7 @@ impl SnapshotStore {
     }
 
     /// Why etcd would refuse the agent after a restore of this file. A failed check does not block a restore.
-    pub async fn login_refusal(&self, file: &Path) -> Option<String> {
+    pub(crate) async fn login_refusal(&self, file: &Path) -> Option<String> {
         let read = self.ports.etcd.refusal_after_restore(file).await;
         read.inspect_err(|why| {
             tracing::warn!("the agent's login can't be checked against the snapshot: {why}")

@@ -133,7 +133,7 @@ impl SnapshotStore {
     /// Returns the first of these objects that is no longer in the bucket. It must be called right before the
     /// manifest is written: if a save takes very long, another member may begin a chain of its own, and
     /// retention then deletes the old chain, or new data that has no manifest yet.
-    pub async fn first_missing(
+    pub(crate) async fn first_missing(
         &self,
         uid: &str,
         needs: &[String],

@@ -30,7 +30,7 @@ impl SnapshotStore {
     }
 
     /// Writes the old member's last state to a temporary file. The member itself is only read.
-    pub async fn salvage_old_member(
+    pub(crate) async fn salvage_old_member(
         &self,
         all: &dyn OldMembers,
         old: &OldMember,

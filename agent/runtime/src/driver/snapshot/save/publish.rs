@@ -17,7 +17,7 @@ use protocol::{
 };
 
 /// Where a snapshot comes from, for its manifest.
-pub struct SnapshotOrigin {
+pub(crate) struct SnapshotOrigin {
     /// The incarnation that wrote it.
     pub inc: u64,
     /// Its revision.
@@ -48,7 +48,7 @@ pub(crate) struct ComparedWith<'a> {
 impl SnapshotStore {
     /// Publishes a snapshot without comparing it with earlier ones or with other members: a salvage, or a
     /// file that an operator adopts once its digest is on record.
-    pub async fn publish_without_comparison(
+    pub(crate) async fn publish_without_comparison(
         &self,
         uid: &str,
         seat_id: SeatId,

@@ -28,7 +28,7 @@ use protocol::{
 use std::path::Path;
 
 /// Data of a snapshot that is in the bucket.
-pub struct StoredData {
+pub(crate) struct StoredData {
     /// Its key.
     pub(crate) key: String,
     /// Size and digest of the file that it restores to.
@@ -153,7 +153,7 @@ impl SnapshotStore {
     }
 
     /// Checks a whole file and stores it.
-    pub async fn store_file(
+    pub(crate) async fn store_file(
         &self,
         uid: &str,
         inc: u64,
