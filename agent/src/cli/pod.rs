@@ -44,7 +44,7 @@ pub(super) async fn run(context: &Context<'_>, verb: &PodVerb) -> Result<(), Pro
         Problem::new(Code::Usage, format!("{} is not set", pod::DIR))
             .next("run this in a pod of the chart")
     };
-    let pod = pod::of(&context.values).ok_or_else(outside)?;
+    let pod = crate::config::pod_of(&context.values).ok_or_else(outside)?;
     let text = match verb {
         PodVerb::Prepare { claim } => prepare(context, &pod, claim).await?,
         PodVerb::StartWithoutStores { .. } => {

@@ -331,8 +331,10 @@ fn pairs(key: &str, text: &str) -> Result<Vec<(String, String)>, Problem> {
     Ok(parsed)
 }
 
-const MOVE_THE_TOKEN: &str =
-    "write az://CONTAINER/PREFIX, and put the token into AZURE_STORAGE_SAS_TOKEN";
+/// The pod, for code that must work although other settings are wrong or missing, as before `pod prepare` has written them.
+pub(crate) fn pod_of(values: &SourcedValues) -> Option<pod::Pod> {
+    pod::read(&values.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect()).ok()?
+}
 
 /// Refuses a `--from` that is empty, is a URL of no supported store, or has a SAS token: plans and the history keep that value.
 pub(crate) fn check_source(from: &str) -> Result<(), Problem> {
@@ -341,7 +343,7 @@ pub(crate) fn check_source(from: &str) -> Result<(), Problem> {
     }
     if StoreUrl::has_token(from) {
         let problem = Problem::new(Code::Usage, "--from has a `?`, as before a SAS token");
-        return Err(problem.next(MOVE_THE_TOKEN));
+        return Err(problem.next(variables::MOVE_THE_TOKEN));
     }
     let is_url = from.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/'));
     if is_url && StoreUrl::parse(from).is_none() {
@@ -357,7 +359,7 @@ fn store_url(env: &Environment) -> Result<StoreUrl, Problem> {
     // The value is not quoted, because that part is a secret.
     if StoreUrl::has_token(&uri) {
         let problem = variables::invalid(key, format!("{key} has a `?`, as before a SAS token"));
-        return Err(problem.next(MOVE_THE_TOKEN));
+        return Err(problem.next(variables::MOVE_THE_TOKEN));
     }
     if uri.starts_with("gs://") {
         let wanted = "another store than Google Cloud Storage, whose S3 API ignores the conditions of writes";

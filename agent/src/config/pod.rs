@@ -2,8 +2,7 @@
 
 use super::{
     choices::Choice,
-    sources::SourcedValues,
-    variables::{Environment, wrong},
+    variables::{Environment, MOVE_THE_TOKEN, invalid, wrong},
 };
 use agent_host::pod::sidecar::Sidecar;
 use agent_ports::store_url::StoreUrl;
@@ -35,26 +34,20 @@ pub(crate) enum Founding {
     From(String),
 }
 
-/// The pod, for code that must work although other settings are wrong or missing, as before `pod prepare` has written them.
-pub(crate) fn of(values: &SourcedValues) -> Option<Pod> {
-    read(&values.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect()).ok()?
-}
-
 pub(super) fn read(env: &Environment) -> Result<Option<Pod>, Problem> {
     let Some(dir) = env.get(DIR) else { return Ok(None) };
     let set = |name: &str| env.get(name).cloned().unwrap_or_default();
-    let mut settings = PodSettings::default();
-    (settings.cluster, settings.namespace) = (set(CLUSTER), set(NAMESPACE));
-    settings.signs_off = SIGN_OFF.read(env)?;
+    let settings = PodSettings {
+        cluster: set(CLUSTER),
+        namespace: set(NAMESPACE),
+        signs_off: SIGN_OFF.read(env)?,
+    };
     let founding = match &*set(FOUNDING) {
         "" | "empty" => Founding::Empty,
         "never" => Founding::Never,
         from if StoreUrl::has_token(from) => {
-            return Err(super::variables::invalid(
-                FOUNDING,
-                format!("{FOUNDING} has a `?`, as before a SAS token"),
-            )
-            .next(super::MOVE_THE_TOKEN));
+            return Err(invalid(FOUNDING, format!("{FOUNDING} has a `?`, as before a SAS token"))
+                .next(MOVE_THE_TOKEN));
         }
         from if StoreUrl::parse(from).is_some() => Founding::From(from.into()),
         other => {

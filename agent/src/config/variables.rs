@@ -34,3 +34,7 @@ pub(super) fn required(env: &Environment, key: &str, what: &str) -> Result<Strin
         ))
     })
 }
+
+/// What to do about a URL with a SAS token in it.
+pub(super) const MOVE_THE_TOKEN: &str =
+    "write az://CONTAINER/PREFIX, and put the token into AZURE_STORAGE_SAS_TOKEN";

@@ -126,7 +126,7 @@ async fn run(cli: CommandLine) -> Result<(), Problem> {
     {
         tracing::warn!("{}", warning.sentence);
     }
-    let pod = config::pod::of(&values);
+    let pod = config::pod_of(&values);
     let etcd = Arc::new(etcd_client(settings.as_ref().ok(), is_agent));
     let factory = RealPortFactory { etcd: Some(etcd.clone()), ..RealPortFactory::default() };
     if let Ok(settings) = &settings

@@ -45,8 +45,9 @@ pub fn changed(change: &Change, op_id: &str) -> WireChange {
         }
     };
     let remove = before.keys().filter(|name| !after.contains_key(*name)).cloned().collect();
-    // The stored layout may be lower than `before` implies, so it is written with the attributes that it depends on.
-    let has_new_layout = ["pace", "witness"].iter().any(|it| before.get(*it) != after.get(*it));
+    // In witness mode the stored layout may be lower than `before` implies, and would not fit another pace.
+    let differs = |name| before.get(name) != after.get(name);
+    let has_new_layout = before.contains_key("witness") && (differs("pace") || differs("witness"));
     let is_written = |(name, value): &(String, Value)| {
         before.get(name) != Some(value) || (name == "layout" && has_new_layout)
     };

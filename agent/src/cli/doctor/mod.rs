@@ -35,7 +35,7 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
             ]
         }
     };
-    if crate::config::pod::of(&context.values).is_some() {
+    if crate::config::pod_of(&context.values).is_some() {
         pod::adapt(&mut findings);
     }
     let document = DoctorDocument::new(findings);

@@ -7,8 +7,9 @@
 #![expect(clippy::print_stdout, reason = "the report goes to stdout")]
 
 use super::{
-    SearchReport, run,
+    SearchReport, pods, run,
     submodels::{self, SubModel},
+    survivor_first, witness,
 };
 use crate::mutation_gate;
 use clap::Parser;
@@ -95,7 +96,7 @@ fn check_mutants() -> ExitCode {
     for catcher in &catchers {
         let (name, place, began) = (catcher.mutant.name(), &catcher.place, Instant::now());
         let caught = catcher.catch(|| {
-            let sub = submodels::all(3).find(|sub| sub.name == place && !sub.breaks);
+            let sub = all(3).find(|sub| sub.name == place && !sub.breaks);
             let report = run(&sub.expect("there is such a sub-model"), None);
             report.violation.map(|(invariant, _)| invariant.to_owned())
         });
@@ -114,7 +115,7 @@ const HEAD: &str = "sub-model        states  generated depth   turns  seconds  e
 
 fn chosen(cli: &Cli) -> Vec<SubModel> {
     let named = |sub: &SubModel| cli.model.as_ref().is_none_or(|name| *name == sub.name);
-    submodels::all(usize::from(cli.members)).filter(named).collect()
+    all(usize::from(cli.members)).filter(named).collect()
 }
 
 /// Runs on two threads, and prints the reports in the order of the table.
@@ -184,7 +185,16 @@ fn result(report: &SearchReport, sub: &SubModel) -> String {
 
 #[test]
 fn every_sub_model_is_described() {
-    for sub in submodels::all(3) {
+    for sub in all(3) {
         assert!(!sub.covers.is_empty() && !sub.bounds_in_words().is_empty(), "{}", sub.name);
     }
+}
+
+/// All sub-models. Those of witness mode, survivor first and pods have their own number of seats.
+fn all(members: usize) -> impl Iterator<Item = SubModel> {
+    let of_own_size = witness::ALL.iter().chain(survivor_first::ALL).chain(pods::ALL);
+    submodels::ALL
+        .iter()
+        .map(move |sub| sub.clone().with_members(members))
+        .chain(of_own_size.cloned())
 }

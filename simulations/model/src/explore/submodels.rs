@@ -8,7 +8,6 @@ use super::{
     action::{Action, Mishap},
     coverage::Coverage,
     faults::{A_QUORUM, ALWAYS, FaultKind},
-    pods, survivor_first, witness,
 };
 use protocol::{
     cluster::blocking,
@@ -184,12 +183,6 @@ pub(super) const BASE: SubModel = SubModel {
     must_reach: &[],
     breaks: false,
 };
-
-/// All sub-models. Those of witness mode, survivor first and pods have their own number of seats.
-pub fn all(members: usize) -> impl Iterator<Item = SubModel> {
-    let of_own_size = witness::ALL.iter().chain(survivor_first::ALL).chain(pods::ALL);
-    ALL.iter().map(move |sub| sub.clone().with_members(members)).chain(of_own_size.cloned())
-}
 
 /// The sub-models of the default mode.
 pub const ALL: &[SubModel] = &[
