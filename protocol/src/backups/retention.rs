@@ -179,20 +179,12 @@ impl KeepReason {
 /// Decides about each manifest, in the order of the keys. `now`: seconds since 1970.
 ///
 /// A second run over the kept manifests deletes nothing more.
-pub fn judge(
-    entries: &[ManifestEntry],
-    now: u64,
-    policy: &RetentionPolicy,
-    protected: &Protected,
-) -> Vec<ManifestDecision> {
-    judge_by_both_times(entries, &BTreeMap::new(), now, policy, protected)
-}
-
-/// Like [`judge`], but keeps a snapshot if either of its two timestamps would. `entries` have the times at which the
+///
+/// A snapshot is kept if either of its two timestamps says so. `entries` have the times at which the
 /// store received the manifests, and `stated` has the times in the manifests, by key.
 ///
 /// Neither is enough alone: an agent's clock may be wrong, and a copy of a bucket gives all objects the same time.
-pub fn judge_by_both_times(
+pub fn judge(
     entries: &[ManifestEntry],
     stated: &BTreeMap<String, u64>,
     now: u64,

@@ -64,20 +64,12 @@ impl RepairFacts<'_> {
 }
 
 /// The write that repairs the cluster record; `None` if the record is up to date. `unique`: a text that was
-/// never used before.
+/// never used before. `gone`: the nodes of which an operator says that they were removed, or have no data any
+/// more. They lose their seats.
 ///
 /// # Errors
 /// Why it can't be proven what the state of the cluster is, and what to do.
-pub fn repair_change(facts: &RepairFacts<'_>, unique: String) -> Result<Option<Change>, Reason> {
-    repair_without(facts, unique, &[])
-}
-
-/// Like [`repair_change`]. An operator says that the nodes named in `gone` were removed, or have no data any more.
-/// They lose their seats.
-///
-/// # Errors
-/// As for [`repair_change`].
-pub fn repair_without(
+pub fn repair_change(
     facts: &RepairFacts<'_>,
     unique: String,
     gone: &[String],

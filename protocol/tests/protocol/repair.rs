@@ -11,7 +11,7 @@ use protocol::{
         Change, ClusterRecord, Fence, Lease, ObjectRef, Phase, RecordChange, Records,
         RestoreSource, SeatRecord, WriteOutcome,
     },
-    repair::{RepairFacts, is_applied, repair_change, repair_without},
+    repair::{RepairFacts, is_applied, repair_change},
     turn::ListedMember,
     wire,
 };
@@ -97,7 +97,7 @@ fn repair(
         serving,
         plans,
     };
-    repair_change(&known, "unique".into()).map_err(|note| (note.code, note.text.into_owned()))
+    repair_change(&known, "unique".into(), &[]).map_err(|note| (note.code, note.text.into_owned()))
 }
 
 fn after(change: &Change) -> &ClusterRecord {
@@ -188,7 +188,7 @@ fn a_list_that_lacks_a_quorum_of_the_voters_is_believed_only_if_they_are_gone() 
             plans: vec![plan(3)],
         };
         let gone = Vec::from_iter(gone.iter().map(ToString::to_string));
-        let change = repair_without(&facts, "unique".into(), &gone).map_err(|why| why.text)?;
+        let change = repair_change(&facts, "unique".into(), &gone).map_err(|why| why.text)?;
         let ctrl = after(change.as_ref().expect("older"));
         assert_eq!(ctrl.seats.len(), ctrl.members.len());
         Ok::<_, Cow<'_, str>>(String::from_iter(ctrl.seats.iter().map(|seat| seat.name.as_str())))

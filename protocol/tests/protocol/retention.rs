@@ -5,7 +5,7 @@ use protocol::{
     registry::{ClusterRecord, Phase, RestoreRequest},
     retention::{
         DataObject, GARBAGE_AFTER, KeepReason, ManifestDecision, ManifestEntry, Protected,
-        RetentionDecision, RetentionPolicy, garbage, judge, judge_by_both_times, may_begin,
+        RetentionDecision, RetentionPolicy, garbage, judge, may_begin,
     },
 };
 use std::collections::BTreeSet;
@@ -51,7 +51,7 @@ fn verdicts(
 ) -> Vec<RetentionDecision> {
     let mut all = entries.to_vec();
     all.push(latest());
-    let judged = judge(&all, NOW, policy, protected);
+    let judged = judge(&all, &Default::default(), NOW, policy, protected);
     entries.iter().map(|entry| verdict(&judged, entry)).collect()
 }
 
@@ -130,7 +130,13 @@ fn repeated_runs_keep_one_snapshot_of_each_day() {
         let taken = begin + step * 600;
         kept.push(ManifestEntry { taken: Some(taken), ..entry(INC, step, 0) });
         if step % 6 == 0 {
-            let judged = judge(&kept, taken, &RetentionPolicy::DEFAULT, &protected(&[]));
+            let judged = judge(
+                &kept,
+                &Default::default(),
+                taken,
+                &RetentionPolicy::DEFAULT,
+                &protected(&[]),
+            );
             kept.retain(|entry| verdict(&judged, entry) != RetentionDecision::Drop);
         }
     }
@@ -153,14 +159,14 @@ fn the_newest_are_kept_whatever_their_age() {
         "and the latest is the tenth"
     );
     let nothing = RetentionPolicy { all: 0, hourly_for: 0, daily_for: 0, least: 0, most: Some(0) };
-    let judged = judge(&[latest()], NOW, &nothing, &protected(&[]));
+    let judged = judge(&[latest()], &Default::default(), NOW, &nothing, &protected(&[]));
     assert_eq!(verdict(&judged, &latest()), RetentionDecision::Keep(KeepReason::Least));
 }
 
 #[test]
 fn the_newest_is_the_one_with_the_highest_revision() {
     let entries = [entry(INC, 1, 0), entry(INC, 2, 90 * DAY)];
-    let judged = judge(&entries, NOW, &ONE, &protected(&[]));
+    let judged = judge(&entries, &Default::default(), NOW, &ONE, &protected(&[]));
     assert_eq!(verdict(&judged, &entries[1]), RetentionDecision::Keep(KeepReason::Least));
 }
 
@@ -168,7 +174,13 @@ fn the_newest_is_the_one_with_the_highest_revision() {
 fn a_manifest_that_is_listed_twice_counts_once() {
     let two = RetentionPolicy { least: 2, ..RetentionPolicy::DEFAULT };
     let second = entry(INC, 1, 90 * DAY);
-    let judged = judge(&[latest(), latest(), second.clone(), latest()], NOW, &two, &protected(&[]));
+    let judged = judge(
+        &[latest(), latest(), second.clone(), latest()],
+        &Default::default(),
+        NOW,
+        &two,
+        &protected(&[]),
+    );
     assert_eq!(judged.len(), 2);
     assert_eq!(verdict(&judged, &second), RetentionDecision::Keep(KeepReason::Least));
 }
@@ -217,10 +229,10 @@ fn nothing_is_deleted_until_the_present_incarnation_has_a_good_snapshot() {
         [entry(INC - 1, 1, 90 * DAY), entry(INC - 1, 2, 90 * DAY), entry(INC - 4, 1, 90 * DAY)];
     let mut entries = old.to_vec();
     entries.push(suspect(latest()));
-    let judged = judge(&entries, NOW, &ONE, &protected(&[]));
+    let judged = judge(&entries, &Default::default(), NOW, &ONE, &protected(&[]));
     assert!(judged.iter().all(|judged| judged.verdict != RetentionDecision::Drop));
     assert_eq!(verdict(&judged, &old[0]), RetentionDecision::Keep(KeepReason::NothingBetter));
-    assert!(judge(&[], NOW, &ONE, &protected(&[])).is_empty());
+    assert!(judge(&[], &Default::default(), NOW, &ONE, &protected(&[])).is_empty());
 }
 
 #[test]
@@ -261,8 +273,9 @@ fn a_snapshot_of_unknown_age_is_kept() {
 #[test]
 fn ages_stop_growing_if_nothing_is_saved() {
     let entries = [entry(INC, 1, 20 * DAY), entry(INC, 2, DAY), entry(INC - 1, 1, 10 * DAY)];
-    let at_once = judge(&entries, NOW, &ONE, &protected(&[]));
-    let in_ten_years = judge(&entries, NOW + 3650 * DAY, &ONE, &protected(&[]));
+    let at_once = judge(&entries, &Default::default(), NOW, &ONE, &protected(&[]));
+    let in_ten_years =
+        judge(&entries, &Default::default(), NOW + 3650 * DAY, &ONE, &protected(&[]));
     assert_eq!(at_once, in_ten_years, "a jump of the clock looks the same");
 }
 
@@ -424,7 +437,7 @@ fn kept_by(stored: fn(u64) -> u64, stated: fn(u64) -> u64, policy: &RetentionPol
     let time = |revision: u64| NOW - (40 - revision) * DAY;
     let entries = Vec::from_iter((1..=40).map(|it| entry(INC, it, NOW - stored(time(it)))));
     let stated = entries.iter().map(|it| (it.key.clone(), stated(time(it.revision)))).collect();
-    let judged = judge_by_both_times(&entries, &stated, NOW, policy, &protected(&[]));
+    let judged = judge(&entries, &stated, NOW, policy, &protected(&[]));
     let kept = entries.iter().filter(|it| verdict(&judged, it) != RetentionDecision::Drop);
     kept.map(|it| it.revision).collect()
 }

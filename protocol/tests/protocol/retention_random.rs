@@ -124,11 +124,15 @@ fn nothing_is_deleted_that_must_be_kept() {
         let mut entries = random.entries();
         let policy = random.policy();
         let protected = random.protected(&entries);
-        let judged = judge(&entries, NOW, &policy, &protected);
+        let judged = judge(&entries, &Default::default(), NOW, &policy, &protected);
         assert!(judged.is_sorted_by(|one, other| one.key < other.key), "{round}");
         assert_eq!(judged.len(), entries.len());
         entries.reverse();
-        assert_eq!(judged, judge(&entries, NOW, &policy, &protected), "{round}: order matters");
+        assert_eq!(
+            judged,
+            judge(&entries, &Default::default(), NOW, &policy, &protected),
+            "{round}: order matters"
+        );
         let (kept, gone): (Vec<ManifestEntry>, Vec<ManifestEntry>) = entries
             .iter()
             .cloned()
@@ -136,7 +140,7 @@ fn nothing_is_deleted_that_must_be_kept() {
         for entry in &gone {
             assert!(!must_stay(&entries, &policy, &protected, entry), "{round}: {entry:?}");
         }
-        let again = judge(&kept, NOW, &policy, &protected);
+        let again = judge(&kept, &Default::default(), NOW, &policy, &protected);
         let stays = again.iter().all(|judged| judged.verdict != RetentionDecision::Drop);
         assert!(stays, "{round}: what was kept is kept again");
         dropped += gone.len();

@@ -390,7 +390,7 @@ async fn run_random(run: &RandomRun) -> Result<ExitCode, Trouble> {
         if run.statements {
             random::run_statement(numbers, run.witness, &options, &into, tell, &mut totals).await;
         } else {
-            random::run_with(numbers, run.witness, &options, &into, tell, &mut totals).await;
+            random::run(numbers, run.witness, &options, &into, tell, &mut totals).await;
         }
         if Instant::now() >= end {
             break;

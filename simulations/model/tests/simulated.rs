@@ -18,11 +18,11 @@ fn drawn(seed: u64) -> Options {
 #[test]
 fn the_same_seed_is_the_same_story() {
     for seed in [1, 7, 12] {
-        let (one, other) = (run::run(drawn(seed), false), run::run(drawn(seed), true));
+        let (one, other) = (run::run(None, drawn(seed), false), run::run(None, drawn(seed), true));
         assert_eq!((one.trace, one.events), (other.trace, other.events), "seed {seed}");
         assert!(one.events > 10_000, "seed {seed} is a story");
     }
-    let traces: Vec<u64> = [1, 7].map(|seed| run::run(drawn(seed), false).trace).into();
+    let traces: Vec<u64> = [1, 7].map(|seed| run::run(None, drawn(seed), false).trace).into();
     assert_ne!(traces[0], traces[1]);
 }
 
@@ -41,7 +41,7 @@ fn a_profile_selects_its_mode_with_any_seed() {
                 let seed = Seed::new(number, Some(profile));
                 assert_eq!(seed.to_string(), format!("--seed {number} --profile {name}"));
                 let options = seed.options(seed.seats(), Pace::Quick, 3);
-                let result = run::run_in(Some(profile), options, false);
+                let result = run::run(Some(profile), options, false);
                 assert_eq!(result.broken, None, "{seed} --minutes 3");
                 seen.extend(result.witness.0);
                 number > first
@@ -63,7 +63,7 @@ fn seeds_that_failed_once_hold() {
             panic!("{line}: SEED MEMBERS MINUTES and a sentence");
         };
         let (mut profile, mut pace, mut lock) = (None, Pace::Quick, LockKind::DynamoDb);
-        let mut play: fn(_, _, _) -> _ = run::run_in;
+        let mut play: fn(_, _, _) -> _ = run::run;
         for flag in words.take_while(|word| word.starts_with("--")) {
             match flag.split_once('=').unwrap_or((flag, "")) {
                 ("--profile", name) => profile = Some(Profile::from_str(name, false).expect(line)),
@@ -86,7 +86,7 @@ fn seeds_that_failed_once_hold() {
 fn seeds_hold_and_reach_what_matters() {
     let mut seen: BTreeMap<&'static str, u64> = BTreeMap::new();
     for seed in 1_000_000..1_000_000 + 60 {
-        let verdict = run::run(drawn(seed), false);
+        let verdict = run::run(None, drawn(seed), false);
         assert_eq!(verdict.broken, None, "simulate --seed {seed} tells it");
         for (what, count) in verdict.witness.0 {
             *seen.entry(what).or_default() += count;
@@ -128,10 +128,10 @@ fn a_failing_run_shrinks_to_less() {
         return;
     }
     Mutant::switch(Some(Mutant::UnmarkUnasked));
-    let fails = |seed: &u64| run::run(drawn(*seed), false).broken.is_some();
+    let fails = |seed: &u64| run::run(None, drawn(*seed), false).broken.is_some();
     let whole = drawn((0..20).find(fails).expect("the mutant is noticed"));
-    let less = shrink(whole.clone());
+    let less = shrink(None, whole.clone());
     assert!(less.faults.len() < whole.faults.len(), "{} faults are left", less.faults.len());
-    let same = |options| run::run(options, false).invariant().map(ToOwned::to_owned);
+    let same = |options| run::run(None, options, false).invariant().map(ToOwned::to_owned);
     assert_eq!(same(less), same(whole));
 }

@@ -2,7 +2,7 @@
 
 use super::{
     DataObject, ManifestDecision, ManifestEntry, Protected, RetentionDecision, RetentionPolicy,
-    garbage, judge_by_both_times, may_begin,
+    garbage, judge, may_begin,
 };
 use crate::{
     manifest::{Manifest, SnapshotTrigger},
@@ -79,7 +79,7 @@ impl Pruning {
         let written = |it: &Manifest| Some(now.saturating_sub(*ages.get(&it.key())?));
         let entries = Vec::from_iter(manifests.iter().map(|it| entry(ctrl, it, written(it))));
         let stated = manifests.iter().filter_map(|it| Some((it.key(), it.taken?))).collect();
-        let decided = judge_by_both_times(&entries, &stated, now, policy, &protected);
+        let decided = judge(&entries, &stated, now, policy, &protected);
         Ok(Self { decided, entries, data, unreadable, protected })
     }
 

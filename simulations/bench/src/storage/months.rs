@@ -76,7 +76,7 @@ fn prune(entries: &mut Vec<ManifestEntry>, objects: &mut BTreeMap<String, (u64, 
     let chain = entries.last().map(|newest| newest.needs[0].clone());
     let protected = Protected { inc: 1, chain, ..Protected::default() };
     let policy = RetentionPolicy { all: DAY, ..RetentionPolicy::DEFAULT };
-    let decided = retention::judge(entries, now, &policy, &protected);
+    let decided = retention::judge(entries, &Default::default(), now, &policy, &protected);
     for dropped in decided.iter().filter(|it| it.verdict == RetentionDecision::Drop) {
         objects.remove(&dropped.key);
     }

@@ -4,7 +4,7 @@
 
 use clap::Parser;
 use protocol::lock::LockKind;
-use sim_model::simulate::{Options, Profile, Seed, run, shrink::shrink_in};
+use sim_model::simulate::{Options, Profile, Seed, run, shrink::shrink};
 use sim_pace::Pace;
 use std::{
     collections::BTreeMap,
@@ -69,7 +69,7 @@ struct Arguments {
 
 impl Arguments {
     fn runner(&self) -> fn(Option<Profile>, Options, bool) -> run::RunResult {
-        if self.statements { run::judge_in } else { run::run_in }
+        if self.statements { run::judge_in } else { run::run }
     }
 }
 
@@ -113,7 +113,7 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     println!("{}", options.description(arguments.profile));
     let first = arguments.runner()(arguments.profile, options.clone(), false);
     if first.broken.is_some() && !arguments.whole && !arguments.statements {
-        options = shrink_in(arguments.profile, options);
+        options = shrink(arguments.profile, options);
         println!("still fails with fewer faults:\n{}", options.description(arguments.profile));
     }
     let result = arguments.runner()(arguments.profile, options, true);

@@ -130,7 +130,7 @@ impl Sim {
             serving,
             plans: self.bucket.plans(),
         };
-        let repair = repair_change(&known, format!("repair-{}", self.now));
+        let repair = repair_change(&known, format!("repair-{}", self.now), &[]);
         let said = match repair {
             Ok(None) if !self.is_table_outdated() => {
                 return self.say("op", "repair-table: it is up to date");

@@ -145,11 +145,6 @@ impl Options {
         !self.is_plain() && (profile.is_some() || !is_named)
     }
 
-    /// [`Seed::has_manual_work`], if the seed runs without a profile.
-    pub fn has_manual_work(&self) -> bool {
-        Seed::new(self.seed, None).has_manual_work()
-    }
-
     /// Whether the cluster is founded by `restore --new-cluster`.
     pub(super) const fn begins_with_snapshot(&self, profile: Option<Profile>) -> bool {
         Seed::new(self.seed, profile).is_extended()

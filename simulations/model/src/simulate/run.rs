@@ -28,14 +28,9 @@ impl RunResult {
     }
 }
 
-/// Runs one seed without a profile.
-pub fn run(options: Options, keep_log: bool) -> RunResult {
-    run_in(None, options, keep_log)
-}
-
 /// Runs one seed: first with faults, then until the cluster has recovered. A failed assertion in the
 /// coordinator counts as a broken invariant.
-pub fn run_in(profile: Option<Profile>, options: Options, keep_log: bool) -> RunResult {
+pub fn run(profile: Option<Profile>, options: Options, keep_log: bool) -> RunResult {
     finish(&mut Sim::in_profile(profile, options, keep_log), run_phases)
 }
 

@@ -4,15 +4,10 @@
 use super::{Options, Profile, options::Rates};
 use crate::simulate::run;
 
-/// Shrinks a run without a profile.
-pub fn shrink(options: Options) -> Options {
-    shrink_in(None, options)
-}
-
 /// Returns the smallest options found that break the same invariant as `options`.
-pub fn shrink_in(profile: Option<Profile>, options: Options) -> Options {
+pub fn shrink(profile: Option<Profile>, options: Options) -> Options {
     let invariant = |options: &Options| {
-        run::run_in(profile, options.clone(), false).invariant().map(ToOwned::to_owned)
+        run::run(profile, options.clone(), false).invariant().map(ToOwned::to_owned)
     };
     let Some(wanted) = invariant(&options) else { return options };
     let still = |options: &Options| invariant(options).as_ref() == Some(&wanted);

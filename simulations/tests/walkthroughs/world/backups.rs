@@ -35,7 +35,7 @@ impl World {
             serving,
             plans: self.bucket.plans(),
         };
-        match repair_change(&known, format!("repair-{}", self.now)) {
+        match repair_change(&known, format!("repair-{}", self.now), &[]) {
             Ok(None) => self.show("the table is up to date".to_owned()),
             Ok(Some(change)) => {
                 assert_eq!(self.write_table(&self.uid(), &change), WriteOutcome::Applied);

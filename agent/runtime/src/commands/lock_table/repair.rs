@@ -16,7 +16,7 @@ use protocol::{
     observation::{PersistentState, TableState},
     reason,
     registry::{Change, ClusterRecord, Row, WriteOutcome},
-    repair::{RepairFacts, is_applied, repair_without},
+    repair::{RepairFacts, is_applied, repair_change},
     turn::{Effect, Failure, FailureKind, ListedMember, Outcome, TableEffect},
     wire::{WireChange, WireError, parse_records, repair_save, row_name},
 };
@@ -71,7 +71,7 @@ impl RepairPlan {
         facts.serving = serving
             .into_iter()
             .max_by_key(|(id, listed)| (facts.incarnation_of(*id), listed.len()));
-        let change = repair_without(&facts, uuid::Uuid::new_v4().to_string(), gone);
+        let change = repair_change(&facts, uuid::Uuid::new_v4().to_string(), gone);
         if let (Err(refusal), None) = (&change, &save_row) {
             return Err(refused(refusal));
         }

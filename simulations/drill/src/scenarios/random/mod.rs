@@ -54,18 +54,6 @@ impl fmt::Display for RandomTotals {
 
 /// Runs one round and adds it to `totals`. If it fails, its logs are copied to a directory below `into`.
 pub async fn run(
-    seed: u64,
-    number: u64,
-    options: &DrillOptions,
-    into: &Path,
-    tell: Tell,
-    totals: &mut RandomTotals,
-) {
-    run_with((seed, number), false, options, into, tell, totals).await;
-}
-
-/// The same, optionally in witness mode.
-pub async fn run_with(
     (seed, number): (u64, u64),
     witness: bool,
     options: &DrillOptions,
