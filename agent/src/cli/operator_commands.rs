@@ -94,9 +94,9 @@ fn blocking_problem(status: &StatusDocument) -> Option<Problem> {
     let shared = status.overview.reasons.iter().map(|it| &it.reason);
     let split = shared.filter(|reason| reason.code == TWO_CLUSTERS);
     let reason = split.chain(&status.reasons).find_map(|reason| {
-        // it keeps only one node out of a restore, so a lost quorum is reported instead
-        let passes = reason.code == "SETTINGS_CONFLICT" && status.verdict != "quorum-alive";
-        let code = exit_code_of(&reason.code).filter(|_| !passes)?;
+        // the code `Refused` tells scripts that there is a quorum
+        let is_true = |code: &Code| *code != Code::Refused || status.verdict == "quorum-alive";
+        let code = exit_code_of(&reason.code).filter(is_true)?;
         let problem = Problem::new(code, reason.text.clone()).because(reason.code.clone());
         Some(problem.next("requorum explain"))
     });
@@ -248,17 +248,18 @@ mod tests {
         serde_json::from_str(include_str!("../../tests/golden/status_lost.json")).expect("a status")
     }
 
-    /// A conflicting setting concerns one node and must not hide that the quorum is lost.
     #[test]
-    fn a_lost_quorum_has_its_code_beside_a_settings_conflict() {
-        let code = |verdict: &str| {
-            let conflict = json!([{ "code": "SETTINGS_CONFLICT", "text": "take it out" }]);
-            let reasons = serde_json::from_value(conflict).expect("reasons");
+    fn a_refusal_does_not_hide_a_lost_quorum() {
+        let code = |reason: &str, verdict: &str| {
+            let reasons = json!([{ "code": reason, "text": "take it out" }]);
+            let reasons = serde_json::from_value(reasons).expect("reasons");
             let status = StatusDocument { verdict: verdict.into(), reasons, ..lost_quorum() };
             check_health(&status).expect_err("not all is well").code
         };
-        assert_eq!(code("quorum-lost"), Code::QuorumLost);
-        assert_eq!(code("quorum-alive"), Code::Refused);
+        for reason in ["SETTINGS_CONFLICT", "AGENT_TOO_OLD"] {
+            assert_eq!(code(reason, "quorum-lost"), Code::QuorumLost, "{reason}");
+            assert_eq!(code(reason, "quorum-alive"), Code::Refused, "{reason}");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Keeps this agent from deciding beside agents that are older than the previous release
 //! (docs/protocol/mixed-versions.md#versions-of-the-agent).
 //!
-//! To those agents it then looks like a stopped one, which every release handles. Its etcd keeps running.
+//! To those agents it then looks like a stopped one, which every release handles. Its etcd keeps running, unless it is fenced.
 
 use crate::{
     coordinator::state::Coordinator,
@@ -21,7 +21,7 @@ impl Coordinator {
         let names = Vec::from_iter(older.map(|seat| seat.name.as_str()));
         (!names.is_empty()).then(|| {
             let text = format!(
-                "an agent older than 0.5.0 runs on {}, so upgraded agents save and repair nothing; etcd keeps running. \
+                "an agent older than 0.5.0 runs on {}, so upgraded agents save nothing, and begin or continue no repair. \
                  Stop the agents on all nodes, upgrade them, and start them again",
                 names.join(", ")
             );

@@ -94,7 +94,7 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
             "the cluster is being restored from a snapshot; it will accept clients afterwards".into()
         }
         ClusterState::Unknown if matches!(outlook.next, NextStep::Unknown(_)) => {
-            "this node can't read what the agents report; etcd may be fine, and `requorum check` asks it directly".into()
+            "this node does not know the state of the cluster; etcd may be fine, and `requorum check` asks it directly".into()
         }
         ClusterState::Unknown if !diverged.is_empty() => {
             let is_reported = status.members.iter().any(|it| it.fresh && diverged.contains(&it.name));
