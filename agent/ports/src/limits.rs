@@ -39,12 +39,16 @@ pub fn read(path: &Path, most: usize) -> io::Result<Vec<u8>> {
 /// Reads a whole text file of at most [`FILE_MAX`] bytes.
 ///
 /// # Errors
-/// As [`read`], or [`ErrorKind::InvalidData`]: it has a NUL. Parsers would take that for the end of the file, or skip
-/// its line.
+/// As [`read`], or [`ErrorKind::InvalidData`]: it has a NUL before its end. Parsers would take that for the end of the
+/// file, or skip its line. NULs at the end, which a crash can leave, hide nothing.
 pub fn read_text(path: &Path) -> io::Result<String> {
     let text = decode(&read(path, FILE_MAX)?);
-    let Some(line) = text.lines().position(|line| line.contains('\0')) else { return Ok(text) };
-    let why = format!("line {} has a NUL byte, as in UTF-16 without a byte order mark", line + 1);
+    let text = text.trim_end_matches('\0');
+    let Some(line) = text.lines().position(|it| it.contains('\0')) else { return Ok(text.into()) };
+    let why = format!(
+        "line {} has a NUL byte: the file is damaged, or is UTF-16 without a byte order mark",
+        line + 1
+    );
     Err(io::Error::new(ErrorKind::InvalidData, why))
 }
 

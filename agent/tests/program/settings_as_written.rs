@@ -117,6 +117,12 @@ fn utf_16_without_its_mark_is_refused_with_its_file() {
 }
 
 #[test]
+fn nul_bytes_at_the_end_change_nothing() {
+    let plain = values(show(PLAIN.as_bytes(), b""));
+    assert_eq!(values(show(format!("{PLAIN}\0\0\0\0").as_bytes(), b"\0\0")), plain);
+}
+
+#[test]
 fn a_pipe_is_read_like_a_file() {
     let piped = run(&["config", "show", "--env-file", "/dev/stdin"], &[], PLAIN.as_bytes());
     assert_eq!(values(piped), values(show(PLAIN.as_bytes(), b"")));
