@@ -113,29 +113,18 @@ impl World {
             ("slow-looks", [span]) => self.look_delay = seconds(span).0 / 2,
             ("database-gb", [size]) => self.quota = 2 * number(size) * 1_000_000_000,
             ("booted-at-zero", [name]) => self.reset_clock(self.machine(name)),
-            ("cut-s3", [how]) => self.s3_cut = *how == "on",
             ("differs", [name]) => drop(self.differs.insert(self.machine(name))),
             ("unheard", [name, entries]) => self.unheard(name, number(entries) as usize),
             ("uncommitted", [name, entries]) => self.uncommitted(name, number(entries) as usize),
             ("agrees", [name]) => drop(self.differs.remove(&self.machine(name))),
-            ("cut-table", [how]) => self.table_cut = *how == "on",
-            ("delay-write", name) => self.late_write = LateWrite::Awaited(name.join(" ")),
-            ("deliver-write", []) => self.deliver_write(),
-            ("copy-table", []) => self.back_up_table(),
-            ("truncate-vote", [name]) => self.truncate_vote(name),
-            ("mend-votes", []) => self.truncated_votes.clear(),
             ("unlist" | "list" | "in-region", _) => self.change_cloud(verb, rest),
             ("old-password", []) => self.old_password = true,
-            ("forget-votes", []) => self.forget_votes(),
-            ("put-table-back", []) => self.restore_table(),
             ("repair-table", [name]) => self.repair_table(name),
             ("alarm", [kind, name]) => self.raise(kind, name),
             ("full" | "room", [name]) => self.fill(name, *verb == "full"),
-            ("damage", [what]) => self.damage(what),
             ("doubt-saves", [how]) => self.doubtful = *how == "on",
             ("install-etcd", [version, names @ ..]) => self.install_etcd(version, names),
             ("snapshots-need", [version]) => self.min_etcd = EtcdVersion::parse(version),
-            ("old-manifests", []) => self.old_manifests = true,
             ("address", [name, host]) => self.change_address(name, host, true),
             ("address", [name, host, "settings=old"]) => self.change_address(name, host, false),
             (verb @ ("older-agent" | "upgrade-agent"), [name]) => {
@@ -143,14 +132,13 @@ impl World {
             }
             ("note-drift", []) => self.note_drift(),
             ("seats", []) => self.show_seats(),
-            ("mend", ["manifest"]) => self.put_manifest_back(),
-            ("mend", ["snapshots"]) => self.repair_snapshots(),
             ("by-hand", [how, name]) => self.change_by_hand(how, name),
             ("swap-volumes", [one, other]) => self.swap_volumes(one, other),
             ("new-machine", [name, instance]) => _ = self.add_machine(name, instance),
             ("move-volume", [from, to]) => self.move_volume(from, to),
             ("manually", [what, names @ ..]) => self.work_manually(what, names),
-            _ if self.disturb(verb, rest)
+            _ if self.change_stores(verb, rest)
+                || self.disturb(verb, rest)
                 || self.change_sites(verb, rest)
                 || self.change_pods(verb, rest) => {}
             _ => self.command(verb, rest),
@@ -162,6 +150,27 @@ impl World {
     pub(super) fn machine(&self, name: &str) -> usize {
         let found = self.machines.iter().position(|machine| machine.instance.0 == name);
         found.unwrap_or_else(|| panic!("no machine is called {name}"))
+    }
+
+    /// Handles what happens to the bucket and the lock table.
+    fn change_stores(&mut self, verb: &str, rest: &[&str]) -> bool {
+        match (verb, rest) {
+            ("cut-s3", [how]) => self.s3_cut = *how == "on",
+            ("cut-table", [how]) => self.table_cut = *how == "on",
+            ("delay-write", name) => self.late_write = LateWrite::Awaited(name.join(" ")),
+            ("deliver-write", []) => self.deliver_write(),
+            ("copy-table", []) => self.back_up_table(),
+            ("truncate-vote", [name]) => self.truncate_vote(name),
+            ("mend-votes", []) => self.truncated_votes.clear(),
+            ("forget-votes", []) => self.forget_votes(),
+            ("put-table-back", []) => self.restore_table(),
+            ("damage", [what]) => self.damage(what),
+            ("old-manifests", []) => self.old_manifests = true,
+            ("mend", ["manifest"]) => self.put_manifest_back(),
+            ("mend", ["snapshots"]) => self.repair_snapshots(),
+            _ => return false,
+        }
+        true
     }
 
     /// Handles what happens to machines.
@@ -348,87 +357,96 @@ impl World {
     }
 
     pub(super) fn holds(&self, what: &str) -> bool {
+        if let Some((what, value)) = what.split_once('=') {
+            return self.holds_for(what, value);
+        }
         let records = self.records();
         let Some(ctrl) = &records.ctrl else { return false };
-        let record = |name| records.seat(ctrl.seat_named(name).expect("a seat").id);
-        match what.split_once('=') {
-            None if what == "serving" => self.serves() == ctrl.seats.len(),
-            None if what == "asking" => {
+        match what {
+            "serving" => self.serves() == ctrl.seats.len(),
+            "asking" => {
                 ctrl.parked_question().is_some_and(|it| !ctrl.approved.contains(&it.approval))
             }
-            None if what == "ended" => self.agents.iter().all(|it| !it.is_ending),
-            None if what == "protected" => self.is_protected(),
-            None if what == "called-dead" => self.is_any_called_dead(),
-            None if what == "led" => self.is_any_leader_shown(),
-            None if what == "revision-rose" => self.served_revision() > self.acked_revision,
-            None if what == "write-delayed" => matches!(self.late_write, LateWrite::UnderWay(..)),
-            None if what == "diverged-data-saved" => {
+            "ended" => self.agents.iter().all(|it| !it.is_ending),
+            "protected" => self.is_protected(),
+            "called-dead" => self.is_any_called_dead(),
+            "led" => self.is_any_leader_shown(),
+            "revision-rose" => self.served_revision() > self.acked_revision,
+            "write-delayed" => matches!(self.late_write, LateWrite::UnderWay(..)),
+            "diverged-data-saved" => {
                 let all = self.bucket.manifests(ctrl.inc, self.now, &[]);
                 all.iter().any(|manifest| manifest.etcd_version == DIVERGED)
             }
-            None if what == "requested" => ctrl.request.is_some(),
-            None if what == "drafted" => ctrl.draft.is_some(),
-            None if what == "replacing" => ctrl.op.is_some(),
-            None if what == "replaced" => ctrl.op.is_none(),
-            None if what == "drifted" => ctrl.drift.is_some(),
-            None if what == "reconciled" => ctrl.drift.is_none(),
-            None if what == "unattended" => !ctrl.unattended.is_empty(),
-            None if what == "attended" => ctrl.unattended.is_empty(),
-            None if what == "known-to-bucket" => self.bucket.uid().is_some(),
-            Some(("stage", stage)) => ctrl.op.as_ref().is_some_and(|op| op.stage.name() == stage),
-            None => Phase::parse(what).expect("a phase") == ctrl.phase,
+            "requested" => ctrl.request.is_some(),
+            "drafted" => ctrl.draft.is_some(),
+            "replacing" => ctrl.op.is_some(),
+            "replaced" => ctrl.op.is_none(),
+            "drifted" => ctrl.drift.is_some(),
+            "reconciled" => ctrl.drift.is_none(),
+            "unattended" => !ctrl.unattended.is_empty(),
+            "attended" => ctrl.unattended.is_empty(),
+            "known-to-bucket" => self.bucket.uid().is_some(),
+            phase => Phase::parse(phase).expect("a phase") == ctrl.phase,
+        }
+    }
+
+    /// A condition of the form `what=value`.
+    fn holds_for(&self, what: &str, value: &str) -> bool {
+        let records = self.records();
+        let Some(ctrl) = &records.ctrl else { return false };
+        let record = |name| records.seat(ctrl.seat_named(name).expect("a seat").id);
+        match (what, value) {
+            ("stage", stage) => ctrl.op.as_ref().is_some_and(|op| op.stage.name() == stage),
             // whether the machine has recorded that it runs the learner that is being added
-            Some(("recorded", name)) => {
+            ("recorded", name) => {
                 let ran = record(name).ran.as_ref().map(|ran| ran.member_id);
                 ran.is_some() && ran == ctrl.op.as_ref().and_then(|op| op.added)
             }
-            Some(("ran", name)) => record(name).ran.as_ref().is_some_and(|ran| ran.inc == ctrl.inc),
-            Some(("salvaged", name)) => {
+            ("ran", name) => record(name).ran.as_ref().is_some_and(|ran| ran.inc == ctrl.inc),
+            ("salvaged", name) => {
                 record(name).salvage.as_ref().is_some_and(|it| it.manifest.is_some())
             }
-            Some(("started", name)) => {
+            ("started", name) => {
                 record(name).restore.as_ref().is_some_and(|it| it.started.is_some())
             }
-            Some(("placed", name)) => {
+            ("placed", name) => {
                 let noted = &self.machines[self.machine(name)].dir().incarnation;
                 noted.as_ref().is_some_and(|it| it.inc == ctrl.inc)
             }
-            Some(("diverged", name)) => {
+            ("diverged", name) => {
                 let seat_id = ctrl.seat_named(name).expect("a seat").id;
                 records.diverged(seat_id).is_some()
             }
-            Some(("replacing", name)) => ctrl
+            ("replacing", name) => ctrl
                 .op
                 .as_ref()
                 .is_some_and(|op| ctrl.seat_named(name).is_some_and(|seat| seat.id == op.seat_id)),
-            Some(("has-log", name)) => self.machines[self.machine(name)].dir().member.is_some(),
-            Some(("runs", name)) => self.machines[self.machine(name)].etcd.is_some(),
-            Some(("held", name)) => self.machines[self.machine(name)].held_for.is_some(),
-            Some(("retired", name)) => self.machines[self.machine(name)].root.retired > 0,
-            Some(("attested", name)) => record(name).attest.is_some(),
-            Some(("serving", count)) => self.serves() >= number(count) as usize,
-            Some(("voters", names)) => {
+            ("has-log", name) => self.machines[self.machine(name)].dir().member.is_some(),
+            ("runs", name) => self.machines[self.machine(name)].etcd.is_some(),
+            ("held", name) => self.machines[self.machine(name)].held_for.is_some(),
+            ("retired", name) => self.machines[self.machine(name)].root.retired > 0,
+            ("attested", name) => record(name).attest.is_some(),
+            ("serving", count) => self.serves() >= number(count) as usize,
+            ("voters", names) => {
                 let voters = ctrl.seats.iter().filter(|it| ctrl.is_member(it.id));
                 voters.map(|it| &it.name).eq(names.split(','))
             }
-            Some(("seats", count)) => ctrl.seats.len() == number(count) as usize,
-            Some(("silent", span)) => {
-                self.voted_at.values().any(|at| self.now - at >= seconds(span).0)
-            }
-            Some(("pace", pace)) => ctrl.pace.name() == pace,
-            Some(("inc", inc)) => ctrl.inc == number(inc),
-            Some(("attempt", attempt)) => ctrl.attempt == number(attempt),
-            Some(("fences", count)) => {
+            ("seats", count) => ctrl.seats.len() == number(count) as usize,
+            ("silent", span) => self.voted_at.values().any(|at| self.now - at >= seconds(span).0),
+            ("pace", pace) => ctrl.pace.name() == pace,
+            ("inc", inc) => ctrl.inc == number(inc),
+            ("attempt", attempt) => ctrl.attempt == number(attempt),
+            ("fences", count) => {
                 let fenced = |seat: &&(_, SeatRecord)| {
                     seat.1.fence.as_ref().is_some_and(|f| f.attempt == ctrl.attempt)
                 };
                 records.seats.iter().filter(fenced).count() >= number(count) as usize
             }
-            Some(("said", code)) => self
+            ("said", code) => self
                 .agents
                 .iter()
                 .any(|agent| agent.notes.iter().any(|note| note.reason.code.name() == code)),
-            Some(_) => panic!("no such condition: {what}"),
+            _ => panic!("no such condition: {what}={value}"),
         }
     }
 
